@@ -1,5 +1,5 @@
-// Package dodona holds no code: its one test file keeps the rules of the whole
-// tree.
+// Package dodona holds no code: its tests check rules that apply to the whole
+// repository.
 package dodona
 
 import (
@@ -161,7 +161,7 @@ func TestNames(t *testing.T) {
 		}
 	}
 	allowed := []string{"proto", "host", "plugins", "sdk", "builtin", "cmd", "examples", "docs", "PLUGINS.md", "README.md",
-		"Makefile", "go.mod", "go.sum", "buf.yaml", "buf.gen.yaml", "rules_test.go", "LICENSE"}
+		"Makefile", "go.mod", "go.sum", "buf.yaml", "buf.gen.yaml", "rules_test.go", "links_test.go", "LICENSE"}
 	for _, name := range strings.Fields(output(t, "git", "ls-tree", "--name-only", "HEAD")) {
 		if !strings.HasPrefix(name, ".") && !slices.Contains(allowed, name) {
 			t.Errorf("%s: the top level holds %s and nothing else", name, strings.Join(allowed, ", "))
@@ -228,83 +228,6 @@ func TestEveryBuiltinHasAPage(t *testing.T) {
 		name := fmt.Sprintf("docs/plugins/%s-%s.md", kind, p.Name())
 		if _, err := os.Stat(name); err != nil {
 			t.Errorf("built-in %s %s has no page: %v", kind, p.Name(), err)
-		}
-	}
-}
-
-// TestSeedPages: what the pages of what was asked for, and of the gateway's rules, name is
-// there: each test in its folder, each page, and no row is without either or the words that
-// it does not hold yet.
-func TestSeedPages(t *testing.T) {
-	for page, least := range map[string]int{"docs/seed-service.md": 50, "docs/seed-egress.md": 50, "docs/gateway-rules.md": 60} {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tests := regexp.MustCompile("`([a-z.][\\w/-]*) (Test\\w+)`").FindAllSubmatch(text, -1)
-		if len(tests) < least {
-			t.Errorf("%s names %d tests", page, len(tests))
-		}
-		for _, m := range tests {
-			dir, name := string(m[1]), string(m[2])
-			files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.ContainsFunc(files, func(file string) bool {
-				code, err := os.ReadFile(file)
-				return err == nil && bytes.Contains(code, []byte("\nfunc "+name+"(t *testing.T) {"))
-			}) {
-				t.Errorf("%s names %s of %s, which is not there", page, name, dir)
-			}
-		}
-		for _, m := range regexp.MustCompile(`\]\(([\w./-]+)\)`).FindAllSubmatch(text, -1) {
-			if _, err := os.Stat(filepath.Join("docs", string(m[1]))); err != nil {
-				t.Errorf("%s: %v", page, err)
-			}
-		}
-		for _, line := range strings.Split(string(text), "\n") {
-			cells := strings.Split(line, "|")
-			if len(cells) == 4 && !strings.Contains(cells[2], "`") && !strings.Contains(cells[2], "](") && !strings.Contains(cells[2], "**not yet**") &&
-				!strings.Contains(line, "where it holds") && !strings.Contains(line, "---") {
-				t.Errorf("%s does not say where this holds: %s", page, line)
-			}
-		}
-	}
-}
-
-// TestTestsThatPagesNameExist: a page that says which test shows something names one
-// that is there.
-func TestTestsThatPagesNameExist(t *testing.T) {
-	have := map[string]bool{}
-	declared := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark)\w+)\(`)
-	for _, name := range strings.Fields(output(t, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go")) {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			continue // removed and not committed yet
-		}
-		for _, m := range declared.FindAllSubmatch(text, -1) {
-			have[string(m[1])] = true
-		}
-	}
-	pages, err := filepath.Glob("docs/*-faults.md")
-	if err != nil || len(pages) < 3 {
-		t.Fatalf("the pages are %v: %v", pages, err)
-	}
-	pages = append(pages, "docs/security.md")
-	for _, page := range pages {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		named := regexp.MustCompile("`(Test[A-Z]\\w+)(/[^`]*)?`").FindAllSubmatch(text, -1)
-		if len(named) < 10 {
-			t.Errorf("%s names %d tests only", page, len(named))
-		}
-		for _, m := range named {
-			if !have[string(m[1])] {
-				t.Errorf("%s names %s, which does not exist", page, m[1])
-			}
 		}
 	}
 }
@@ -388,6 +311,8 @@ func commandOf(words []string) (command, flags []string) {
 	in := true
 	for i := 0; i < len(words); i++ {
 		switch w := words[i]; {
+		case w == "--": // the rest is another program's command line
+			i = len(words)
 		case strings.HasPrefix(w, "-") && len(w) > 1:
 			name, _, given := strings.Cut(w, "=")
 			flags = append(flags, name)
@@ -481,7 +406,7 @@ func shellWords(line string) (words []string) {
 // allPages are the pages for people.
 func allPages(t *testing.T) []string {
 	pages := []string{"README.md", "PLUGINS.md"}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "examples/*.md"} {
 		more, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

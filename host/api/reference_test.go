@@ -4,7 +4,27 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"google.golang.org/grpc"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+// calls lists the RPCs of both planes.
+func calls() (names []string) {
+	for _, desc := range []grpc.ServiceDesc{
+		donav1.ControlPlane_ServiceDesc, controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc,
+	} {
+		for _, m := range desc.Methods {
+			names = append(names, m.MethodName)
+		}
+		for _, s := range desc.Streams {
+			names = append(names, s.StreamName)
+		}
+	}
+	return names
+}
 
 // TestReferenceNamesEveryCode: what TestBadInput and TestWorkersBadInput see a call refuse is in its part
 // of the reference.
