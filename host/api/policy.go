@@ -121,10 +121,13 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 500, Burst: 2000, Class: Vital},
 	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: statsMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
+	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
+	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
 	donav1.ControlPlane_SetFlag_FullMethodName:          admin(),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(),
 	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(),
+	donav1.ControlPlane_SetWeights_FullMethodName:       admin(),
 	donav1.ControlPlane_RegisterArtifact_FullMethodName: admin(),
 	donav1.ControlPlane_CreateRelease_FullMethodName:    admin(),
 	donav1.ControlPlane_StartDeployment_FullMethodName:  admin(),

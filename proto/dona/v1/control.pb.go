@@ -184,7 +184,7 @@ func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Form.Descriptor instead.
 func (ConfigSnapshot_Form) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type ConfigSnapshot_Section int32
@@ -239,7 +239,7 @@ func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Section.Descriptor instead.
 func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 1}
 }
 
 type TargetingRule_Operator int32
@@ -324,7 +324,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13, 0}
 }
 
 type AuditEvent_Decision int32
@@ -373,7 +373,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -386,6 +386,8 @@ const (
 	ControlRolloutRequest_ACTION_PROMOTE_ALL     ControlRolloutRequest_Action = 4
 	ControlRolloutRequest_ACTION_ABORT           ControlRolloutRequest_Action = 5
 	ControlRolloutRequest_ACTION_LIFT_QUARANTINE ControlRolloutRequest_Action = 6
+	ControlRolloutRequest_ACTION_ROLLBACK        ControlRolloutRequest_Action = 7 // return to stable and quarantine the canary, also after promotion or abort
+	ControlRolloutRequest_ACTION_APPROVE         ControlRolloutRequest_Action = 8 // approve the step that is awaiting approval
 )
 
 // Enum value maps for ControlRolloutRequest_Action.
@@ -398,6 +400,8 @@ var (
 		4: "ACTION_PROMOTE_ALL",
 		5: "ACTION_ABORT",
 		6: "ACTION_LIFT_QUARANTINE",
+		7: "ACTION_ROLLBACK",
+		8: "ACTION_APPROVE",
 	}
 	ControlRolloutRequest_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED":     0,
@@ -407,6 +411,8 @@ var (
 		"ACTION_PROMOTE_ALL":     4,
 		"ACTION_ABORT":           5,
 		"ACTION_LIFT_QUARANTINE": 6,
+		"ACTION_ROLLBACK":        7,
+		"ACTION_APPROVE":         8,
 	}
 )
 
@@ -434,7 +440,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type RolloutStatus_State int32
@@ -501,7 +507,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -553,7 +559,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type Deployment_State int32
@@ -611,7 +617,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type EndpointHealth_State int32
@@ -663,7 +669,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type Empty struct {
@@ -705,18 +711,23 @@ func (*Empty) Descriptor() ([]byte, []int) {
 type EndpointHeartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Fields 1..6 are fixed by the first message of a stream.
-	Service       string            `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	EndpointId    string            `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
-	Address       string            `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // host:port
-	Variant       string            `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
-	Region        string            `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
-	Zone          string            `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
-	Utilization   float64           `protobuf:"fixed64,7,opt,name=utilization,proto3" json:"utilization,omitempty"` // 0..1; 0 = not reported
-	InFlight      uint32            `protobuf:"varint,8,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
-	Capacity      uint32            `protobuf:"varint,9,opt,name=capacity,proto3" json:"capacity,omitempty"` // 0 = not reported
-	Draining      bool              `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
-	Sequence      uint64            `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	Labels        map[string]string `protobuf:"bytes,12,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Service     string            `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	EndpointId  string            `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	Address     string            `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // host:port
+	Variant     string            `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
+	Region      string            `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
+	Zone        string            `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	Utilization float64           `protobuf:"fixed64,7,opt,name=utilization,proto3" json:"utilization,omitempty"` // 0..1; 0 = not reported
+	InFlight    uint32            `protobuf:"varint,8,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
+	Capacity    uint32            `protobuf:"varint,9,opt,name=capacity,proto3" json:"capacity,omitempty"` // 0 = not reported
+	Draining    bool              `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
+	Sequence    uint64            `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Labels      map[string]string `protobuf:"bytes,12,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Random and constant for one registration across reconnects, so that the host
+	// can distinguish a restart from a lost connection. 0 = unknown.
+	InstanceId uint64 `protobuf:"fixed64,13,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	// The application crashed or fails its health check. Send it with draining.
+	Failed        bool `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -835,6 +846,132 @@ func (x *EndpointHeartbeat) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *EndpointHeartbeat) GetInstanceId() uint64 {
+	if x != nil {
+		return x.InstanceId
+	}
+	return 0
+}
+
+func (x *EndpointHeartbeat) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+type GetDrainStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	EndpointId    string                 `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDrainStatusRequest) Reset() {
+	*x = GetDrainStatusRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDrainStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDrainStatusRequest) ProtoMessage() {}
+
+func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDrainStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetDrainStatusRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetDrainStatusRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *GetDrainStatusRequest) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+type DrainStatus struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Withdrawn      bool                   `protobuf:"varint,1,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`                                 // the current snapshot routes no new calls to the endpoint
+	PendingClients uint32                 `protobuf:"varint,2,opt,name=pending_clients,json=pendingClients,proto3" json:"pending_clients,omitempty"` // have not confirmed such a snapshot
+	BusyClients    uint32                 `protobuf:"varint,3,opt,name=busy_clients,json=busyClients,proto3" json:"busy_clients,omitempty"`          // still have calls in flight to the endpoint
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *DrainStatus) Reset() {
+	*x = DrainStatus{}
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainStatus) ProtoMessage() {}
+
+func (x *DrainStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainStatus.ProtoReflect.Descriptor instead.
+func (*DrainStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DrainStatus) GetWithdrawn() bool {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return false
+}
+
+func (x *DrainStatus) GetPendingClients() uint32 {
+	if x != nil {
+		return x.PendingClients
+	}
+	return 0
+}
+
+func (x *DrainStatus) GetBusyClients() uint32 {
+	if x != nil {
+		return x.BusyClients
+	}
+	return 0
+}
+
 type RegisterAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       string                 `protobuf:"bytes,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -845,7 +982,7 @@ type RegisterAck struct {
 
 func (x *RegisterAck) Reset() {
 	*x = RegisterAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +994,7 @@ func (x *RegisterAck) String() string {
 func (*RegisterAck) ProtoMessage() {}
 
 func (x *RegisterAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +1007,7 @@ func (x *RegisterAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAck.ProtoReflect.Descriptor instead.
 func (*RegisterAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RegisterAck) GetLeaseId() string {
@@ -903,7 +1040,7 @@ type WatchConfigRequest struct {
 
 func (x *WatchConfigRequest) Reset() {
 	*x = WatchConfigRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1052,7 @@ func (x *WatchConfigRequest) String() string {
 func (*WatchConfigRequest) ProtoMessage() {}
 
 func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1065,7 @@ func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigRequest.ProtoReflect.Descriptor instead.
 func (*WatchConfigRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WatchConfigRequest) GetService() string {
@@ -1011,7 +1148,7 @@ type ConfigSnapshot struct {
 
 func (x *ConfigSnapshot) Reset() {
 	*x = ConfigSnapshot{}
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1160,7 @@ func (x *ConfigSnapshot) String() string {
 func (*ConfigSnapshot) ProtoMessage() {}
 
 func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1173,7 @@ func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigSnapshot.ProtoReflect.Descriptor instead.
 func (*ConfigSnapshot) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConfigSnapshot) GetService() string {
@@ -1151,7 +1288,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1300,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1313,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Endpoint) GetId() string {
@@ -1222,16 +1359,21 @@ func (x *Endpoint) GetZone() string {
 }
 
 type VariantWeight struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
-	Weight        uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; a list sums to 100 or is empty
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Variant string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; a list sums to 100 or is empty
+	// The fields below refine the split. They are outside checksum format 1, and a
+	// client that ignores them never gives a canary more than its share.
+	BasisPoints   uint32 `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
+	Salt          string `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                   // first entry only: bucket by "@weights/<service>/<salt>"
+	Standby       bool   `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                            // serves a request that no variant with weight can serve
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1243,7 +1385,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1256,7 +1398,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -1273,6 +1415,147 @@ func (x *VariantWeight) GetWeight() uint32 {
 	return 0
 }
 
+func (x *VariantWeight) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
+func (x *VariantWeight) GetSalt() string {
+	if x != nil {
+		return x.Salt
+	}
+	return ""
+}
+
+func (x *VariantWeight) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+type SetWeightsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Shares        []*VariantShare        `protobuf:"bytes,2,rep,name=shares,proto3" json:"shares,omitempty"` // add up to 10,000 basis points
+	Clear         bool                   `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"`  // remove the split: all variants serve
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetWeightsRequest) Reset() {
+	*x = SetWeightsRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetWeightsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetWeightsRequest) ProtoMessage() {}
+
+func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
+func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetWeightsRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *SetWeightsRequest) GetShares() []*VariantShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *SetWeightsRequest) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
+func (x *SetWeightsRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type VariantShare struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	BasisPoints   uint32                 `protobuf:"varint,2,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // in 0.01%
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VariantShare) Reset() {
+	*x = VariantShare{}
+	mi := &file_dona_v1_control_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VariantShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VariantShare) ProtoMessage() {}
+
+func (x *VariantShare) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
+func (*VariantShare) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *VariantShare) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *VariantShare) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
 // Which regions may serve this service. Checked first, never relaxed later.
 type ResidencyPolicy struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1284,7 +1567,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1579,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1592,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -1327,22 +1610,23 @@ func (x *ResidencyPolicy) GetRuleId() string {
 }
 
 type FlagRule struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Flag           string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
-	Service        string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	Targeting      []*TargetingRule       `protobuf:"bytes,3,rep,name=targeting,proto3" json:"targeting,omitempty"`                                  // in order, first hit wins
-	RolloutPercent uint32                 `protobuf:"varint,4,opt,name=rollout_percent,json=rolloutPercent,proto3" json:"rollout_percent,omitempty"` // 0..100 of what is left
-	RolloutVariant string                 `protobuf:"bytes,5,opt,name=rollout_variant,json=rolloutVariant,proto3" json:"rollout_variant,omitempty"`
-	Disabled       bool                   `protobuf:"varint,6,opt,name=disabled,proto3" json:"disabled,omitempty"`
-	Version        uint64                 `protobuf:"varint,8,opt,name=version,proto3" json:"version,omitempty"`                            // set by the host: revision of the last change
-	HashVersion    uint32                 `protobuf:"varint,7,opt,name=hash_version,json=hashVersion,proto3" json:"hash_version,omitempty"` // 0 and 1 = dona-bucket-v1
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Flag            string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
+	Service         string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Targeting       []*TargetingRule       `protobuf:"bytes,3,rep,name=targeting,proto3" json:"targeting,omitempty"`                                  // in order, first hit wins
+	RolloutPercent  uint32                 `protobuf:"varint,4,opt,name=rollout_percent,json=rolloutPercent,proto3" json:"rollout_percent,omitempty"` // 0..100 of what is left
+	RolloutVariant  string                 `protobuf:"bytes,5,opt,name=rollout_variant,json=rolloutVariant,proto3" json:"rollout_variant,omitempty"`
+	Disabled        bool                   `protobuf:"varint,6,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	Version         uint64                 `protobuf:"varint,8,opt,name=version,proto3" json:"version,omitempty"`                                        // set by the host: revision of the last change
+	HashVersion     uint32                 `protobuf:"varint,7,opt,name=hash_version,json=hashVersion,proto3" json:"hash_version,omitempty"`             // 0 and 1 = dona-bucket-v1
+	RolloutFraction uint32                 `protobuf:"varint,9,opt,name=rollout_fraction,json=rolloutFraction,proto3" json:"rollout_fraction,omitempty"` // 0..99 hundredths of a percent added to rollout_percent; outside checksum format 1
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1638,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1651,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -1426,6 +1710,13 @@ func (x *FlagRule) GetHashVersion() uint32 {
 	return 0
 }
 
+func (x *FlagRule) GetRolloutFraction() uint32 {
+	if x != nil {
+		return x.RolloutFraction
+	}
+	return 0
+}
+
 // A rule compares one attribute of a request with its values. A request without the
 // attribute matches no rule, NOT_IN included. An attribute of a type that the operator
 // does not take matches nothing and is counted as an error by the client. A flag with a
@@ -1442,7 +1733,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1745,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1758,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -1509,7 +1800,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1812,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1825,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -1559,20 +1850,26 @@ func (x *SetFlagRequest) GetExpectedVersion() uint64 {
 }
 
 type StatsBatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Calls         []*CallOutcome         `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
-	Exposures     []*Exposure            `protobuf:"bytes,2,rep,name=exposures,proto3" json:"exposures,omitempty"`
-	Audits        []*AuditEvent          `protobuf:"bytes,3,rep,name=audits,proto3" json:"audits,omitempty"`
-	ReporterId    string                 `protobuf:"bytes,4,opt,name=reporter_id,json=reporterId,proto3" json:"reporter_id,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"` // from 1 per reporter_id; 0 = unfenced, calls only
-	Applied       []*AppliedConfig       `protobuf:"bytes,6,rep,name=applied,proto3" json:"applied,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Calls      []*CallOutcome         `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
+	Exposures  []*Exposure            `protobuf:"bytes,2,rep,name=exposures,proto3" json:"exposures,omitempty"`
+	Audits     []*AuditEvent          `protobuf:"bytes,3,rep,name=audits,proto3" json:"audits,omitempty"`
+	ReporterId string                 `protobuf:"bytes,4,opt,name=reporter_id,json=reporterId,proto3" json:"reporter_id,omitempty"`
+	Sequence   uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"` // from 1 per reporter_id; 0 = unfenced, calls only
+	Applied    []*AppliedConfig       `protobuf:"bytes,6,rep,name=applied,proto3" json:"applied,omitempty"`
+	// Calls that the caller cancelled while waiting for the endpoint. latency_us is
+	// how long it had been waiting; success is ignored.
+	Abandoned []*CallOutcome `protobuf:"bytes,7,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
+	// Calls in flight for a second or longer. For each service named, the list
+	// replaces the reporter's previous one, which also expires after 10 s.
+	Open          []*OpenCalls `protobuf:"bytes,8,rep,name=open,proto3" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1881,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1894,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -1642,6 +1939,96 @@ func (x *StatsBatch) GetApplied() []*AppliedConfig {
 	return nil
 }
 
+func (x *StatsBatch) GetAbandoned() []*CallOutcome {
+	if x != nil {
+		return x.Abandoned
+	}
+	return nil
+}
+
+func (x *StatsBatch) GetOpen() []*OpenCalls {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+type OpenCalls struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
+	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`                          // 0 clears the previous report
+	Streaming     bool                   `protobuf:"varint,4,opt,name=streaming,proto3" json:"streaming,omitempty"`                  // established streams, as opposed to calls waiting for the endpoint
+	WaitingMs     uint64                 `protobuf:"varint,5,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"` // how long they have been waiting; 0 for streams
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenCalls) Reset() {
+	*x = OpenCalls{}
+	mi := &file_dona_v1_control_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenCalls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenCalls) ProtoMessage() {}
+
+func (x *OpenCalls) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
+func (*OpenCalls) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *OpenCalls) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *OpenCalls) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *OpenCalls) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *OpenCalls) GetStreaming() bool {
+	if x != nil {
+		return x.Streaming
+	}
+	return false
+}
+
+func (x *OpenCalls) GetWaitingMs() uint64 {
+	if x != nil {
+		return x.WaitingMs
+	}
+	return 0
+}
+
 type CallOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1660,7 +2047,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +2059,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +2072,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -1773,7 +2160,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +2172,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +2185,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -1868,7 +2255,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +2267,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +2280,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -1971,13 +2358,14 @@ type AppliedConfig struct {
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Version        uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	RejectedReason string                 `protobuf:"bytes,3,opt,name=rejected_reason,json=rejectedReason,proto3" json:"rejected_reason,omitempty"` // empty = applied
+	BusyEndpoints  []string               `protobuf:"bytes,4,rep,name=busy_endpoints,json=busyEndpoints,proto3" json:"busy_endpoints,omitempty"`    // draining endpoints with calls still in flight from this client; at most 256
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2377,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2390,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -2026,6 +2414,13 @@ func (x *AppliedConfig) GetRejectedReason() string {
 	return ""
 }
 
+func (x *AppliedConfig) GetBusyEndpoints() []string {
+	if x != nil {
+		return x.BusyEndpoints
+	}
+	return nil
+}
+
 type ReportAck struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
@@ -2036,7 +2431,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2443,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2456,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -2079,24 +2474,37 @@ func (x *ReportAck) GetDropped() uint32 {
 }
 
 type StartRolloutRequest struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	CanaryVariant   string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
-	StableVariant   string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	Steps           []uint32               `protobuf:"varint,4,rep,packed,name=steps,proto3" json:"steps,omitempty"` // strictly increasing percents, the last is 100
-	StepSeconds     uint32                 `protobuf:"varint,5,opt,name=step_seconds,json=stepSeconds,proto3" json:"step_seconds,omitempty"`
-	MaxErrorPercent uint32                 `protobuf:"varint,6,opt,name=max_error_percent,json=maxErrorPercent,proto3" json:"max_error_percent,omitempty"`
-	MinRequests     uint32                 `protobuf:"varint,7,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"`
-	Analysis        []*AnalysisQuery       `protobuf:"bytes,8,rep,name=analysis,proto3" json:"analysis,omitempty"`
-	Supersede       bool                   `protobuf:"varint,9,opt,name=supersede,proto3" json:"supersede,omitempty"` // replace a live rollout of this service
-	Retry           bool                   `protobuf:"varint,10,opt,name=retry,proto3" json:"retry,omitempty"`        // allow a variant that was rolled back before
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state                   protoimpl.MessageState `protogen:"open.v1"`
+	Service                 string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	CanaryVariant           string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	StableVariant           string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
+	Steps                   []uint32               `protobuf:"varint,4,rep,packed,name=steps,proto3" json:"steps,omitempty"` // strictly increasing percents, the last is 100
+	StepSeconds             uint32                 `protobuf:"varint,5,opt,name=step_seconds,json=stepSeconds,proto3" json:"step_seconds,omitempty"`
+	MaxErrorPercent         uint32                 `protobuf:"varint,6,opt,name=max_error_percent,json=maxErrorPercent,proto3" json:"max_error_percent,omitempty"`
+	MinRequests             uint32                 `protobuf:"varint,7,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"`
+	Analysis                []*AnalysisQuery       `protobuf:"bytes,8,rep,name=analysis,proto3" json:"analysis,omitempty"`
+	Supersede               bool                   `protobuf:"varint,9,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                               // replace a live rollout of this service
+	Retry                   bool                   `protobuf:"varint,10,opt,name=retry,proto3" json:"retry,omitempty"`                                                                      // allow a variant that was rolled back before
+	Schedule                []*RolloutStep         `protobuf:"bytes,11,rep,name=schedule,proto3" json:"schedule,omitempty"`                                                                 // instead of steps
+	MaxErrorFraction        uint32                 `protobuf:"varint,12,opt,name=max_error_fraction,json=maxErrorFraction,proto3" json:"max_error_fraction,omitempty"`                      // 0..99 hundredths of a percent added to max_error_percent
+	MaxLatencyMs            uint32                 `protobuf:"varint,13,opt,name=max_latency_ms,json=maxLatencyMs,proto3" json:"max_latency_ms,omitempty"`                                  // limit on latency_percentile; 0 = none
+	MaxLatencyRatio         float64                `protobuf:"fixed64,14,opt,name=max_latency_ratio,json=maxLatencyRatio,proto3" json:"max_latency_ratio,omitempty"`                        // limit as a multiple of stable's latency_percentile; 0 = none
+	LatencyPercentile       float64                `protobuf:"fixed64,15,opt,name=latency_percentile,json=latencyPercentile,proto3" json:"latency_percentile,omitempty"`                    // 50..99.9; 0 = 95
+	CompareStable           bool                   `protobuf:"varint,16,opt,name=compare_stable,json=compareStable,proto3" json:"compare_stable,omitempty"`                                 // a canary over a limit breaches only if it is also worse than stable
+	FailureStatuses         []string               `protobuf:"bytes,17,rep,name=failure_statuses,json=failureStatuses,proto3" json:"failure_statuses,omitempty"`                            // also failures: "404", "4xx", "400-403", "NOT_FOUND"
+	SuccessStatuses         []string               `protobuf:"bytes,18,rep,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"`                            // never failures; overrides failure_statuses
+	ProgressDeadlineSeconds uint32                 `protobuf:"varint,19,opt,name=progress_deadline_seconds,json=progressDeadlineSeconds,proto3" json:"progress_deadline_seconds,omitempty"` // time without progress before an alarm; 0 = 600
+	AbortOnDeadline         bool                   `protobuf:"varint,20,opt,name=abort_on_deadline,json=abortOnDeadline,proto3" json:"abort_on_deadline,omitempty"`
+	MaxCrashes              *uint32                `protobuf:"varint,21,opt,name=max_crashes,json=maxCrashes,proto3,oneof" json:"max_crashes,omitempty"` // canary crashes tolerated during the rollout; absent = 1
+	HangSeconds             uint32                 `protobuf:"varint,22,opt,name=hang_seconds,json=hangSeconds,proto3" json:"hang_seconds,omitempty"`    // a call that waits this long counts as hung; 0 = 30
+	Reshuffle               bool                   `protobuf:"varint,23,opt,name=reshuffle,proto3" json:"reshuffle,omitempty"`                           // choose a different cohort of units for this rollout
+	unknownFields           protoimpl.UnknownFields
+	sizeCache               protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2516,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2529,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -2194,25 +2602,179 @@ func (x *StartRolloutRequest) GetRetry() bool {
 	return false
 }
 
-type AnalysisQuery struct {
+func (x *StartRolloutRequest) GetSchedule() []*RolloutStep {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetMaxErrorFraction() uint32 {
+	if x != nil {
+		return x.MaxErrorFraction
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetMaxLatencyMs() uint32 {
+	if x != nil {
+		return x.MaxLatencyMs
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetMaxLatencyRatio() float64 {
+	if x != nil {
+		return x.MaxLatencyRatio
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetLatencyPercentile() float64 {
+	if x != nil {
+		return x.LatencyPercentile
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetCompareStable() bool {
+	if x != nil {
+		return x.CompareStable
+	}
+	return false
+}
+
+func (x *StartRolloutRequest) GetFailureStatuses() []string {
+	if x != nil {
+		return x.FailureStatuses
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetSuccessStatuses() []string {
+	if x != nil {
+		return x.SuccessStatuses
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetProgressDeadlineSeconds() uint32 {
+	if x != nil {
+		return x.ProgressDeadlineSeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetAbortOnDeadline() bool {
+	if x != nil {
+		return x.AbortOnDeadline
+	}
+	return false
+}
+
+func (x *StartRolloutRequest) GetMaxCrashes() uint32 {
+	if x != nil && x.MaxCrashes != nil {
+		return *x.MaxCrashes
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetHangSeconds() uint32 {
+	if x != nil {
+		return x.HangSeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetReshuffle() bool {
+	if x != nil {
+		return x.Reshuffle
+	}
+	return false
+}
+
+type RolloutStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	PrometheusUrl string                 `protobuf:"bytes,2,opt,name=prometheus_url,json=prometheusUrl,proto3" json:"prometheus_url,omitempty"`
-	Query         string                 `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`
-	MaxValue      float64                `protobuf:"fixed64,4,opt,name=max_value,json=maxValue,proto3" json:"max_value,omitempty"`   // breach when result > max_value
-	Provider      string                 `protobuf:"bytes,5,opt,name=provider,proto3" json:"provider,omitempty"`                     // analysis plugin; empty = "prometheus"
-	Config        *structpb.Struct       `protobuf:"bytes,6,opt,name=config,proto3" json:"config,omitempty"`                         // checked against the plugin's schema
-	TimeoutMs     uint32                 `protobuf:"varint,7,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // 0 = 3000
-	MinValue      float64                `protobuf:"fixed64,8,opt,name=min_value,json=minValue,proto3" json:"min_value,omitempty"`   // breach when result < min_value, if has_min_value
-	HasMinValue   bool                   `protobuf:"varint,9,opt,name=has_min_value,json=hasMinValue,proto3" json:"has_min_value,omitempty"`
-	NoMaxValue    bool                   `protobuf:"varint,10,opt,name=no_max_value,json=noMaxValue,proto3" json:"no_max_value,omitempty"` // only the lower bound counts
+	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // canary share in 0.01%; strictly increasing, the first may be 0, the last is 10,000
+	Seconds       uint32                 `protobuf:"varint,2,opt,name=seconds,proto3" json:"seconds,omitempty"`                            // 0 = step_seconds
+	Approval      bool                   `protobuf:"varint,3,opt,name=approval,proto3" json:"approval,omitempty"`                          // pause after the step has passed, until it is approved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *RolloutStep) Reset() {
+	*x = RolloutStep{}
+	mi := &file_dona_v1_control_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutStep) ProtoMessage() {}
+
+func (x *RolloutStep) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
+func (*RolloutStep) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RolloutStep) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
+func (x *RolloutStep) GetSeconds() uint32 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *RolloutStep) GetApproval() bool {
+	if x != nil {
+		return x.Approval
+	}
+	return false
+}
+
+type AnalysisQuery struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Name                string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	PrometheusUrl       string                 `protobuf:"bytes,2,opt,name=prometheus_url,json=prometheusUrl,proto3" json:"prometheus_url,omitempty"`
+	Query               string                 `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`
+	MaxValue            float64                `protobuf:"fixed64,4,opt,name=max_value,json=maxValue,proto3" json:"max_value,omitempty"`   // breach when result > max_value
+	Provider            string                 `protobuf:"bytes,5,opt,name=provider,proto3" json:"provider,omitempty"`                     // analysis plugin; empty = "prometheus"
+	Config              *structpb.Struct       `protobuf:"bytes,6,opt,name=config,proto3" json:"config,omitempty"`                         // checked against the plugin's schema
+	TimeoutMs           uint32                 `protobuf:"varint,7,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // 0 = 3000
+	MinValue            float64                `protobuf:"fixed64,8,opt,name=min_value,json=minValue,proto3" json:"min_value,omitempty"`   // breach when result < min_value, if has_min_value
+	HasMinValue         bool                   `protobuf:"varint,9,opt,name=has_min_value,json=hasMinValue,proto3" json:"has_min_value,omitempty"`
+	NoMaxValue          bool                   `protobuf:"varint,10,opt,name=no_max_value,json=noMaxValue,proto3" json:"no_max_value,omitempty"`                            // only the lower bound counts
+	InitialDelaySeconds uint32                 `protobuf:"varint,11,opt,name=initial_delay_seconds,json=initialDelaySeconds,proto3" json:"initial_delay_seconds,omitempty"` // not evaluated for this long after its first step starts
+	FailureLimit        uint32                 `protobuf:"varint,12,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`                        // breaching measurements tolerated per step
+	SkipSteps           uint32                 `protobuf:"varint,13,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`                                 // number of leading steps in which the query does not apply
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2786,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2799,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -2310,6 +2872,27 @@ func (x *AnalysisQuery) GetNoMaxValue() bool {
 	return false
 }
 
+func (x *AnalysisQuery) GetInitialDelaySeconds() uint32 {
+	if x != nil {
+		return x.InitialDelaySeconds
+	}
+	return 0
+}
+
+func (x *AnalysisQuery) GetFailureLimit() uint32 {
+	if x != nil {
+		return x.FailureLimit
+	}
+	return 0
+}
+
+func (x *AnalysisQuery) GetSkipSteps() uint32 {
+	if x != nil {
+		return x.SkipSteps
+	}
+	return 0
+}
+
 type ControlRolloutRequest struct {
 	state         protoimpl.MessageState       `protogen:"open.v1"`
 	Service       string                       `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2322,7 +2905,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2917,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2930,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -2379,29 +2962,37 @@ func (x *ControlRolloutRequest) GetVariant() string {
 }
 
 type RolloutStatus struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	CanaryVariant   string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
-	StableVariant   string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	State           RolloutStatus_State    `protobuf:"varint,4,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
-	StepIndex       uint32                 `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	StepPercent     uint32                 `protobuf:"varint,6,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`
-	StepStartedUnix int64                  `protobuf:"varint,7,opt,name=step_started_unix,json=stepStartedUnix,proto3" json:"step_started_unix,omitempty"`
-	CanaryRequests  uint64                 `protobuf:"varint,8,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
-	CanaryErrors    uint64                 `protobuf:"varint,9,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
-	Reason          string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // one line for people: why this state, what is missing
-	Analysis        []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
-	DwellMs         uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // served so far in this step
-	RequestsNeeded  uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // until min_requests; 0 = enough
-	Steps           []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
-	Id              string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	CanaryVariant    string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	StableVariant    string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
+	State            RolloutStatus_State    `protobuf:"varint,4,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
+	StepIndex        uint32                 `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	StepPercent      uint32                 `protobuf:"varint,6,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`
+	StepStartedUnix  int64                  `protobuf:"varint,7,opt,name=step_started_unix,json=stepStartedUnix,proto3" json:"step_started_unix,omitempty"`
+	CanaryRequests   uint64                 `protobuf:"varint,8,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
+	CanaryErrors     uint64                 `protobuf:"varint,9,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	Reason           string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // one line for people: why this state, what is missing
+	Analysis         []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
+	DwellMs          uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // served so far in this step
+	RequestsNeeded   uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // until min_requests; 0 = enough
+	Steps            []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
+	Id               string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
+	Schedule         []*RolloutStep         `protobuf:"bytes,16,rep,name=schedule,proto3" json:"schedule,omitempty"` // set if the request had one; steps and step_percent are then rounded down
+	AwaitingApproval bool                   `protobuf:"varint,17,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
+	Alarm            string                 `protobuf:"bytes,18,opt,name=alarm,proto3" json:"alarm,omitempty"` // a deferred rollback or abort, or an exceeded progress deadline
+	CanaryAbandoned  uint64                 `protobuf:"varint,19,opt,name=canary_abandoned,json=canaryAbandoned,proto3" json:"canary_abandoned,omitempty"`
+	CanaryWaiting    uint64                 `protobuf:"varint,20,opt,name=canary_waiting,json=canaryWaiting,proto3" json:"canary_waiting,omitempty"` // calls that have waited a second or longer
+	CanaryStreams    uint64                 `protobuf:"varint,21,opt,name=canary_streams,json=canaryStreams,proto3" json:"canary_streams,omitempty"`
+	CanaryCrashes    uint32                 `protobuf:"varint,22,opt,name=canary_crashes,json=canaryCrashes,proto3" json:"canary_crashes,omitempty"`
+	CanaryFlags      []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"` // after an abort: flags that still route to the canary
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +3004,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +3017,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -2534,6 +3125,62 @@ func (x *RolloutStatus) GetId() string {
 	return ""
 }
 
+func (x *RolloutStatus) GetSchedule() []*RolloutStep {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetAwaitingApproval() bool {
+	if x != nil {
+		return x.AwaitingApproval
+	}
+	return false
+}
+
+func (x *RolloutStatus) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+func (x *RolloutStatus) GetCanaryAbandoned() uint64 {
+	if x != nil {
+		return x.CanaryAbandoned
+	}
+	return 0
+}
+
+func (x *RolloutStatus) GetCanaryWaiting() uint64 {
+	if x != nil {
+		return x.CanaryWaiting
+	}
+	return 0
+}
+
+func (x *RolloutStatus) GetCanaryStreams() uint64 {
+	if x != nil {
+		return x.CanaryStreams
+	}
+	return 0
+}
+
+func (x *RolloutStatus) GetCanaryCrashes() uint32 {
+	if x != nil {
+		return x.CanaryCrashes
+	}
+	return 0
+}
+
+func (x *RolloutStatus) GetCanaryFlags() []string {
+	if x != nil {
+		return x.CanaryFlags
+	}
+	return nil
+}
+
 type AnalysisResult struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2549,7 +3196,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +3208,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +3221,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -2635,13 +3282,14 @@ type VariantStats struct {
 	P95Us         uint64                 `protobuf:"varint,5,opt,name=p95_us,json=p95Us,proto3" json:"p95_us,omitempty"`
 	P99Us         uint64                 `protobuf:"varint,6,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
 	WindowSeconds uint32                 `protobuf:"varint,7,opt,name=window_seconds,json=windowSeconds,proto3" json:"window_seconds,omitempty"`
+	Abandoned     uint64                 `protobuf:"varint,8,opt,name=abandoned,proto3" json:"abandoned,omitempty"` // not included in requests
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +3301,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +3314,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -2718,6 +3366,13 @@ func (x *VariantStats) GetWindowSeconds() uint32 {
 	return 0
 }
 
+func (x *VariantStats) GetAbandoned() uint64 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return 0
+}
+
 type RegisterArtifactRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2731,7 +3386,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +3398,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +3411,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -2809,7 +3464,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +3476,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +3489,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Artifact) GetService() string {
@@ -2898,7 +3553,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3565,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3578,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -2969,7 +3624,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3636,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3649,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Release) GetService() string {
@@ -3060,7 +3715,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3072,7 +3727,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3085,7 +3740,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -3147,7 +3802,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3159,7 +3814,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3172,7 +3827,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Deployment) GetId() string {
@@ -3251,7 +3906,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3918,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3931,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -3326,7 +3981,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3338,7 +3993,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3351,7 +4006,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -3384,21 +4039,22 @@ func (x *SetSharedServiceRequest) GetDelete() bool {
 
 // What is absent or empty stays as it is.
 type SetServicePolicyRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Residency      *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
-	Strategy       string                 `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"` // strategy plugin; "default" = back to the default
-	StrategyConfig *structpb.Struct       `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	Probe          string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
-	ProbeConfig    *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	ClearResidency bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Residency       *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
+	Strategy        string                 `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"` // strategy plugin; "default" = back to the default
+	StrategyConfig  *structpb.Struct       `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
+	Probe           string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
+	ProbeConfig     *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
+	ClearResidency  bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
+	HoldNewVariants *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"` // a new variant gets no traffic until a rollout, weight or flag selects it
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +4066,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +4079,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -3475,6 +4131,13 @@ func (x *SetServicePolicyRequest) GetClearResidency() bool {
 	return false
 }
 
+func (x *SetServicePolicyRequest) GetHoldNewVariants() bool {
+	if x != nil && x.HoldNewVariants != nil {
+		return *x.HoldNewVariants
+	}
+	return false
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3484,7 +4147,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +4159,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +4172,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -3534,13 +4197,14 @@ type StatusReply struct {
 	Policy        *ServicePolicy         `protobuf:"bytes,11,opt,name=policy,proto3" json:"policy,omitempty"`
 	PlanNote      string                 `protobuf:"bytes,12,opt,name=plan_note,json=planNote,proto3" json:"plan_note,omitempty"` // why this plan: accepted, last good, fallback
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
+	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +4216,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +4229,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -3659,6 +4323,13 @@ func (x *StatusReply) GetChecks() *CheckStatus {
 	return nil
 }
 
+func (x *StatusReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // What the checks of a service's endpoints say.
 type CheckStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3671,7 +4342,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +4354,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +4367,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -3738,7 +4409,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +4421,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3763,7 +4434,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -3837,19 +4508,20 @@ func (x *EndpointHealth) GetRegion() string {
 }
 
 type ServicePolicy struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Residency      *ResidencyPolicy       `protobuf:"bytes,1,opt,name=residency,proto3" json:"residency,omitempty"`
-	Strategy       string                 `protobuf:"bytes,2,opt,name=strategy,proto3" json:"strategy,omitempty"`
-	StrategyConfig *structpb.Struct       `protobuf:"bytes,3,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	Probe          string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
-	ProbeConfig    *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Residency       *ResidencyPolicy       `protobuf:"bytes,1,opt,name=residency,proto3" json:"residency,omitempty"`
+	Strategy        string                 `protobuf:"bytes,2,opt,name=strategy,proto3" json:"strategy,omitempty"`
+	StrategyConfig  *structpb.Struct       `protobuf:"bytes,3,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
+	Probe           string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
+	ProbeConfig     *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
+	HoldNewVariants bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4533,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4546,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -3912,6 +4584,13 @@ func (x *ServicePolicy) GetProbeConfig() *structpb.Struct {
 	return nil
 }
 
+func (x *ServicePolicy) GetHoldNewVariants() bool {
+	if x != nil {
+		return x.HoldNewVariants
+	}
+	return false
+}
+
 type ExposureCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -3925,7 +4604,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4616,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4629,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -4000,7 +4679,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4691,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4704,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -4068,7 +4747,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4759,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4772,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Ingress) GetService() string {
@@ -4124,6 +4803,102 @@ func (x *Ingress) GetAllowedRegions() []string {
 	return nil
 }
 
+type WatchIngressRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CallerService string                 `protobuf:"bytes,1,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // checked against the peer's SPIFFE ID under mTLS
+	CallerRegion  string                 `protobuf:"bytes,2,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchIngressRequest) Reset() {
+	*x = WatchIngressRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchIngressRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchIngressRequest) ProtoMessage() {}
+
+func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
+func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *WatchIngressRequest) GetCallerService() string {
+	if x != nil {
+		return x.CallerService
+	}
+	return ""
+}
+
+func (x *WatchIngressRequest) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
+}
+
+type IngressRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []*Ingress             `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IngressRules) Reset() {
+	*x = IngressRules{}
+	mi := &file_dona_v1_control_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IngressRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IngressRules) ProtoMessage() {}
+
+func (x *IngressRules) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
+func (*IngressRules) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *IngressRules) GetRules() []*Ingress {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
 type SharedService struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4135,7 +4910,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4147,7 +4922,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4160,7 +4935,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SharedService) GetService() string {
@@ -4193,7 +4968,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4980,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4993,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -4237,7 +5012,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +5024,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +5037,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -4281,7 +5056,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4293,7 +5068,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4306,7 +5081,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -4325,7 +5100,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4337,7 +5112,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4350,7 +5125,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -4368,7 +5143,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +5155,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +5168,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 type ListServicesReply struct {
@@ -4405,7 +5180,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4417,7 +5192,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4430,7 +5205,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -4454,7 +5229,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4466,7 +5241,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4479,7 +5254,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -4535,7 +5310,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4547,7 +5322,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4560,7 +5335,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -4589,7 +5364,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xbc\x03\n" +
+	"\x05Empty\"\xf5\x03\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -4604,10 +5379,21 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bdraining\x18\n" +
 	" \x01(\bR\bdraining\x12\x1a\n" +
 	"\bsequence\x18\v \x01(\x04R\bsequence\x12>\n" +
-	"\x06labels\x18\f \x03(\v2&.dona.v1.EndpointHeartbeat.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\f \x03(\v2&.dona.v1.EndpointHeartbeat.LabelsEntryR\x06labels\x12\x1f\n" +
+	"\vinstance_id\x18\r \x01(\x06R\n" +
+	"instanceId\x12\x16\n" +
+	"\x06failed\x18\x0e \x01(\bR\x06failed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +
+	"\x15GetDrainStatusRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
+	"\vendpoint_id\x18\x02 \x01(\tR\n" +
+	"endpointId\"w\n" +
+	"\vDrainStatus\x12\x1c\n" +
+	"\twithdrawn\x18\x01 \x01(\bR\twithdrawn\x12'\n" +
+	"\x0fpending_clients\x18\x02 \x01(\rR\x0ependingClients\x12!\n" +
+	"\fbusy_clients\x18\x03 \x01(\rR\vbusyClients\"H\n" +
 	"\vRegisterAck\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
@@ -4656,13 +5442,24 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"A\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x92\x01\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
-	"\x06weight\x18\x02 \x01(\rR\x06weight\"S\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
+	"\fbasis_points\x18\x03 \x01(\rR\vbasisPoints\x12\x12\n" +
+	"\x04salt\x18\x04 \x01(\tR\x04salt\x12\x18\n" +
+	"\astandby\x18\x05 \x01(\bR\astandby\"\x8a\x01\n" +
+	"\x11SetWeightsRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12-\n" +
+	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12\x14\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"K\n" +
+	"\fVariantShare\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
+	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"S\n" +
 	"\x0fResidencyPolicy\x12'\n" +
 	"\x0fallowed_regions\x18\x01 \x03(\tR\x0eallowedRegions\x12\x17\n" +
-	"\arule_id\x18\x02 \x01(\tR\x06ruleId\"\x99\x02\n" +
+	"\arule_id\x18\x02 \x01(\tR\x06ruleId\"\xc4\x02\n" +
 	"\bFlagRule\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x124\n" +
@@ -4671,7 +5468,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0frollout_variant\x18\x05 \x01(\tR\x0erolloutVariant\x12\x1a\n" +
 	"\bdisabled\x18\x06 \x01(\bR\bdisabled\x12\x18\n" +
 	"\aversion\x18\b \x01(\x04R\aversion\x12!\n" +
-	"\fhash_version\x18\a \x01(\rR\vhashVersion\"\xf4\x03\n" +
+	"\fhash_version\x18\a \x01(\rR\vhashVersion\x12)\n" +
+	"\x10rollout_fraction\x18\t \x01(\rR\x0frolloutFraction\"\xf4\x03\n" +
 	"\rTargetingRule\x12\x1c\n" +
 	"\tattribute\x18\x01 \x01(\tR\tattribute\x12;\n" +
 	"\boperator\x18\x02 \x01(\x0e2\x1f.dona.v1.TargetingRule.OperatorR\boperator\x12\x16\n" +
@@ -4697,7 +5495,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSetFlagRequest\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12\x16\n" +
 	"\x06delete\x18\x02 \x01(\bR\x06delete\x12)\n" +
-	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\"\x85\x02\n" +
+	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\"\xe1\x02\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -4706,7 +5504,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vreporter_id\x18\x04 \x01(\tR\n" +
 	"reporterId\x12\x1a\n" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x120\n" +
-	"\aapplied\x18\x06 \x03(\v2\x16.dona.v1.AppliedConfigR\aapplied\"\xac\x02\n" +
+	"\aapplied\x18\x06 \x03(\v2\x16.dona.v1.AppliedConfigR\aapplied\x122\n" +
+	"\tabandoned\x18\a \x03(\v2\x14.dona.v1.CallOutcomeR\tabandoned\x12&\n" +
+	"\x04open\x18\b \x03(\v2\x12.dona.v1.OpenCallsR\x04open\"\x92\x01\n" +
+	"\tOpenCalls\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
+	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
+	"\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xac\x02\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -4748,14 +5555,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bDecision\x12\x18\n" +
 	"\x14DECISION_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDECISION_ALLOW\x10\x01\x12\x11\n" +
-	"\rDECISION_DENY\x10\x02\"l\n" +
+	"\rDECISION_DENY\x10\x02\"\x93\x01\n" +
 	"\rAppliedConfig\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
-	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\"R\n" +
+	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"R\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xed\x02\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\"\xaa\a\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -4767,7 +5575,26 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\banalysis\x18\b \x03(\v2\x16.dona.v1.AnalysisQueryR\banalysis\x12\x1c\n" +
 	"\tsupersede\x18\t \x01(\bR\tsupersede\x12\x14\n" +
 	"\x05retry\x18\n" +
-	" \x01(\bR\x05retry\"\xcc\x02\n" +
+	" \x01(\bR\x05retry\x120\n" +
+	"\bschedule\x18\v \x03(\v2\x14.dona.v1.RolloutStepR\bschedule\x12,\n" +
+	"\x12max_error_fraction\x18\f \x01(\rR\x10maxErrorFraction\x12$\n" +
+	"\x0emax_latency_ms\x18\r \x01(\rR\fmaxLatencyMs\x12*\n" +
+	"\x11max_latency_ratio\x18\x0e \x01(\x01R\x0fmaxLatencyRatio\x12-\n" +
+	"\x12latency_percentile\x18\x0f \x01(\x01R\x11latencyPercentile\x12%\n" +
+	"\x0ecompare_stable\x18\x10 \x01(\bR\rcompareStable\x12)\n" +
+	"\x10failure_statuses\x18\x11 \x03(\tR\x0ffailureStatuses\x12)\n" +
+	"\x10success_statuses\x18\x12 \x03(\tR\x0fsuccessStatuses\x12:\n" +
+	"\x19progress_deadline_seconds\x18\x13 \x01(\rR\x17progressDeadlineSeconds\x12*\n" +
+	"\x11abort_on_deadline\x18\x14 \x01(\bR\x0fabortOnDeadline\x12$\n" +
+	"\vmax_crashes\x18\x15 \x01(\rH\x00R\n" +
+	"maxCrashes\x88\x01\x01\x12!\n" +
+	"\fhang_seconds\x18\x16 \x01(\rR\vhangSeconds\x12\x1c\n" +
+	"\treshuffle\x18\x17 \x01(\bR\treshuffleB\x0e\n" +
+	"\f_max_crashes\"f\n" +
+	"\vRolloutStep\x12!\n" +
+	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
+	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
+	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xc4\x03\n" +
 	"\rAnalysisQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eprometheus_url\x18\x02 \x01(\tR\rprometheusUrl\x12\x14\n" +
@@ -4781,12 +5608,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rhas_min_value\x18\t \x01(\bR\vhasMinValue\x12 \n" +
 	"\fno_max_value\x18\n" +
 	" \x01(\bR\n" +
-	"noMaxValue\"\xc9\x02\n" +
+	"noMaxValue\x122\n" +
+	"\x15initial_delay_seconds\x18\v \x01(\rR\x13initialDelaySeconds\x12#\n" +
+	"\rfailure_limit\x18\f \x01(\rR\ffailureLimit\x12\x1d\n" +
+	"\n" +
+	"skip_steps\x18\r \x01(\rR\tskipSteps\"\xf2\x02\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
-	"\avariant\x18\x04 \x01(\tR\avariant\"\xa4\x01\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\"\xcd\x01\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x01\x12\x11\n" +
@@ -4794,7 +5625,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13ACTION_PROMOTE_STEP\x10\x03\x12\x16\n" +
 	"\x12ACTION_PROMOTE_ALL\x10\x04\x12\x10\n" +
 	"\fACTION_ABORT\x10\x05\x12\x1a\n" +
-	"\x16ACTION_LIFT_QUARANTINE\x10\x06\"\xe2\x05\n" +
+	"\x16ACTION_LIFT_QUARANTINE\x10\x06\x12\x13\n" +
+	"\x0fACTION_ROLLBACK\x10\a\x12\x12\n" +
+	"\x0eACTION_APPROVE\x10\b\"\x9a\b\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -4812,7 +5645,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bdwell_ms\x18\f \x01(\x04R\adwellMs\x12'\n" +
 	"\x0frequests_needed\x18\r \x01(\x04R\x0erequestsNeeded\x12\x14\n" +
 	"\x05steps\x18\x0e \x03(\rR\x05steps\x12\x0e\n" +
-	"\x02id\x18\x0f \x01(\tR\x02id\"\xc1\x01\n" +
+	"\x02id\x18\x0f \x01(\tR\x02id\x120\n" +
+	"\bschedule\x18\x10 \x03(\v2\x14.dona.v1.RolloutStepR\bschedule\x12+\n" +
+	"\x11awaiting_approval\x18\x11 \x01(\bR\x10awaitingApproval\x12\x14\n" +
+	"\x05alarm\x18\x12 \x01(\tR\x05alarm\x12)\n" +
+	"\x10canary_abandoned\x18\x13 \x01(\x04R\x0fcanaryAbandoned\x12%\n" +
+	"\x0ecanary_waiting\x18\x14 \x01(\x04R\rcanaryWaiting\x12%\n" +
+	"\x0ecanary_streams\x18\x15 \x01(\x04R\rcanaryStreams\x12%\n" +
+	"\x0ecanary_crashes\x18\x16 \x01(\rR\rcanaryCrashes\x12!\n" +
+	"\fcanary_flags\x18\x17 \x03(\tR\vcanaryFlags\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -4830,7 +5671,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12!\n" +
 	"\fchecked_unix\x18\x05 \x01(\x03R\vcheckedUnix\x12\x1a\n" +
 	"\bprovider\x18\x06 \x01(\tR\bprovider\x12'\n" +
-	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\"\xc8\x01\n" +
+	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\"\xe6\x01\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -4838,7 +5679,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06p50_us\x18\x04 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p95_us\x18\x05 \x01(\x04R\x05p95Us\x12\x15\n" +
 	"\x06p99_us\x18\x06 \x01(\x04R\x05p99Us\x12%\n" +
-	"\x0ewindow_seconds\x18\a \x01(\rR\rwindowSeconds\"\xf8\x01\n" +
+	"\x0ewindow_seconds\x18\a \x01(\rR\rwindowSeconds\x12\x1c\n" +
+	"\tabandoned\x18\b \x01(\x04R\tabandoned\"\xf8\x01\n" +
 	"\x17RegisterArtifactRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x10\n" +
@@ -4923,7 +5765,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xc4\x02\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x8b\x03\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -4931,9 +5773,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fstrategy_config\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\x12\x14\n" +
 	"\x05probe\x18\x05 \x01(\tR\x05probe\x12:\n" +
 	"\fprobe_config\x18\x06 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12'\n" +
-	"\x0fclear_residency\x18\a \x01(\bR\x0eclearResidency\",\n" +
+	"\x0fclear_residency\x18\a \x01(\bR\x0eclearResidency\x12/\n" +
+	"\x11hold_new_variants\x18\b \x01(\bH\x00R\x0fholdNewVariants\x88\x01\x01B\x14\n" +
+	"\x12_hold_new_variants\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xe0\x04\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xfc\x04\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -4949,7 +5793,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x03(\v2\x16.dona.v1.ExposureCountR\texposures\x12.\n" +
 	"\x06policy\x18\v \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\x12\x1b\n" +
 	"\tplan_note\x18\f \x01(\tR\bplanNote\x12,\n" +
-	"\x06checks\x18\r \x01(\v2\x14.dona.v1.CheckStatusR\x06checks\"\x7f\n" +
+	"\x06checks\x18\r \x01(\v2\x14.dona.v1.CheckStatusR\x06checks\x12\x1a\n" +
+	"\bwarnings\x18\x0e \x03(\tR\bwarnings\"\x7f\n" +
 	"\vCheckStatus\x125\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x17.dona.v1.EndpointHealthR\tendpoints\x12\x14\n" +
 	"\x05alarm\x18\x02 \x01(\tR\x05alarm\x12#\n" +
@@ -4971,13 +5816,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xf7\x01\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xa3\x02\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x03 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\x12\x14\n" +
 	"\x05probe\x18\x04 \x01(\tR\x05probe\x12:\n" +
-	"\fprobe_config\x18\x05 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\"\xa3\x01\n" +
+	"\fprobe_config\x18\x05 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12*\n" +
+	"\x11hold_new_variants\x18\x06 \x01(\bR\x0fholdNewVariants\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
@@ -4994,7 +5840,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1f\n" +
 	"\vpath_prefix\x18\x03 \x01(\tR\n" +
 	"pathPrefix\x12'\n" +
-	"\x0fallowed_regions\x18\x04 \x03(\tR\x0eallowedRegions\"p\n" +
+	"\x0fallowed_regions\x18\x04 \x03(\tR\x0eallowedRegions\"a\n" +
+	"\x13WatchIngressRequest\x12%\n" +
+	"\x0ecaller_service\x18\x01 \x01(\tR\rcallerService\x12#\n" +
+	"\rcaller_region\x18\x02 \x01(\tR\fcallerRegion\"6\n" +
+	"\fIngressRules\x12&\n" +
+	"\x05rules\x18\x01 \x03(\v2\x10.dona.v1.IngressR\x05rules\"p\n" +
 	"\rSharedService\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
@@ -5035,14 +5886,18 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fVERDICT_PASS\x10\x01\x12\x12\n" +
 	"\x0eVERDICT_BREACH\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_MISSING\x10\x032\xd6\t\n" +
+	"\x0fVERDICT_MISSING\x10\x032\x9f\v\n" +
 	"\fControlPlane\x12F\n" +
 	"\x10RegisterEndpoint\x12\x1a.dona.v1.EndpointHeartbeat\x1a\x14.dona.v1.RegisterAck(\x01\x12E\n" +
 	"\vWatchConfig\x12\x1b.dona.v1.WatchConfigRequest\x1a\x17.dona.v1.ConfigSnapshot0\x01\x126\n" +
-	"\vReportStats\x12\x13.dona.v1.StatsBatch\x1a\x12.dona.v1.ReportAck\x122\n" +
+	"\vReportStats\x12\x13.dona.v1.StatsBatch\x1a\x12.dona.v1.ReportAck\x12E\n" +
+	"\fWatchIngress\x12\x1c.dona.v1.WatchIngressRequest\x1a\x15.dona.v1.IngressRules0\x01\x12F\n" +
+	"\x0eGetDrainStatus\x12\x1e.dona.v1.GetDrainStatusRequest\x1a\x14.dona.v1.DrainStatus\x122\n" +
 	"\aSetFlag\x12\x17.dona.v1.SetFlagRequest\x1a\x0e.dona.v1.Empty\x12<\n" +
 	"\fStartRollout\x12\x1c.dona.v1.StartRolloutRequest\x1a\x0e.dona.v1.Empty\x12H\n" +
-	"\x0eControlRollout\x12\x1e.dona.v1.ControlRolloutRequest\x1a\x16.dona.v1.RolloutStatus\x12G\n" +
+	"\x0eControlRollout\x12\x1e.dona.v1.ControlRolloutRequest\x1a\x16.dona.v1.RolloutStatus\x128\n" +
+	"\n" +
+	"SetWeights\x12\x1a.dona.v1.SetWeightsRequest\x1a\x0e.dona.v1.Empty\x12G\n" +
 	"\x10RegisterArtifact\x12 .dona.v1.RegisterArtifactRequest\x1a\x11.dona.v1.Artifact\x12@\n" +
 	"\rCreateRelease\x12\x1d.dona.v1.CreateReleaseRequest\x1a\x10.dona.v1.Release\x12G\n" +
 	"\x0fStartDeployment\x12\x1f.dona.v1.StartDeploymentRequest\x1a\x13.dona.v1.Deployment\x128\n" +
@@ -5071,7 +5926,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_dona_v1_control_proto_goTypes = []any{
 	(Reason)(0),                          // 0: dona.v1.Reason
 	(Verdict)(0),                         // 1: dona.v1.Verdict
@@ -5086,156 +5941,176 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(EndpointHealth_State)(0),            // 10: dona.v1.EndpointHealth.State
 	(*Empty)(nil),                        // 11: dona.v1.Empty
 	(*EndpointHeartbeat)(nil),            // 12: dona.v1.EndpointHeartbeat
-	(*RegisterAck)(nil),                  // 13: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 14: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 15: dona.v1.ConfigSnapshot
-	(*Endpoint)(nil),                     // 16: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 17: dona.v1.VariantWeight
-	(*ResidencyPolicy)(nil),              // 18: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 19: dona.v1.FlagRule
-	(*TargetingRule)(nil),                // 20: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 21: dona.v1.SetFlagRequest
-	(*StatsBatch)(nil),                   // 22: dona.v1.StatsBatch
-	(*CallOutcome)(nil),                  // 23: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 24: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 25: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 26: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 27: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 28: dona.v1.StartRolloutRequest
-	(*AnalysisQuery)(nil),                // 29: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 30: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 31: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 32: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 33: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 34: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 35: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 36: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 37: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 38: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 39: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 40: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 41: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 42: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 43: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 44: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 45: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 46: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 47: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 48: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 49: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 50: dona.v1.Ingress
-	(*SharedService)(nil),                // 51: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 52: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 53: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 54: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 55: dona.v1.ListReleasesReply
-	(*ListServicesRequest)(nil),          // 56: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 57: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 58: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 59: dona.v1.AttestationReply
-	nil,                                  // 60: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 61: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 62: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 63: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 64: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 65: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 66: google.protobuf.Struct
+	(*GetDrainStatusRequest)(nil),        // 13: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 14: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 15: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 16: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 17: dona.v1.ConfigSnapshot
+	(*Endpoint)(nil),                     // 18: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 19: dona.v1.VariantWeight
+	(*SetWeightsRequest)(nil),            // 20: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 21: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 22: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 23: dona.v1.FlagRule
+	(*TargetingRule)(nil),                // 24: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 25: dona.v1.SetFlagRequest
+	(*StatsBatch)(nil),                   // 26: dona.v1.StatsBatch
+	(*OpenCalls)(nil),                    // 27: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 28: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 29: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 30: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 31: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 32: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 33: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 34: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 35: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 36: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 37: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 38: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 39: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 40: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 41: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 42: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 43: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 44: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 45: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 46: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 47: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 48: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 49: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 50: dona.v1.StatusReply
+	(*CheckStatus)(nil),                  // 51: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 52: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 53: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 54: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 55: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 56: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 57: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 58: dona.v1.IngressRules
+	(*SharedService)(nil),                // 59: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 60: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 61: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 62: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 63: dona.v1.ListReleasesReply
+	(*ListServicesRequest)(nil),          // 64: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 65: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 66: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 67: dona.v1.AttestationReply
+	nil,                                  // 68: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 69: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 70: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 71: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 72: dona.v1.Release.ConfigEntry
+	(*Plan)(nil),                         // 73: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 74: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	60, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	16, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	17, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	19, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	18, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	65, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	68, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	18, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	19, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	23, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	22, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	73, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	2,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	3,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	20, // 8: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	4,  // 9: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	19, // 10: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	23, // 11: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	24, // 12: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	25, // 13: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	26, // 14: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	0,  // 15: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	5,  // 16: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	29, // 17: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	66, // 18: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	6,  // 19: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	7,  // 20: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	32, // 21: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	1,  // 22: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	61, // 23: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	62, // 24: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	63, // 25: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	64, // 26: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	8,  // 27: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	28, // 28: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	8,  // 29: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	9,  // 30: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	18, // 31: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	66, // 32: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	66, // 33: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	15, // 34: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	31, // 35: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	33, // 36: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	39, // 37: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	49, // 38: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	50, // 39: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	51, // 40: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	48, // 41: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	47, // 42: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	45, // 43: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	46, // 44: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	10, // 45: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	18, // 46: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	66, // 47: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	66, // 48: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	0,  // 49: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	26, // 50: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	35, // 51: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	37, // 52: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	12, // 53: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	14, // 54: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	22, // 55: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	21, // 56: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	28, // 57: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	30, // 58: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	34, // 59: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	36, // 60: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	38, // 61: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	40, // 62: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	41, // 63: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	42, // 64: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	43, // 65: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	43, // 66: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	56, // 67: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	52, // 68: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	54, // 69: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	58, // 70: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	13, // 71: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	15, // 72: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	27, // 73: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	11, // 74: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	11, // 75: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	31, // 76: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	35, // 77: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	37, // 78: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	39, // 79: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	11, // 80: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	11, // 81: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	11, // 82: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	44, // 83: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	44, // 84: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	57, // 85: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	53, // 86: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	55, // 87: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	59, // 88: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	71, // [71:89] is the sub-list for method output_type
-	53, // [53:71] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	21, // 8: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	24, // 9: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	4,  // 10: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	23, // 11: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	28, // 12: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	29, // 13: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	30, // 14: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	31, // 15: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	28, // 16: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	27, // 17: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	0,  // 18: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	5,  // 19: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	35, // 20: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	34, // 21: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	74, // 22: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	6,  // 23: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	7,  // 24: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	38, // 25: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	34, // 26: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	1,  // 27: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	69, // 28: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	70, // 29: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	71, // 30: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	72, // 31: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	8,  // 32: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	33, // 33: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	8,  // 34: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	9,  // 35: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	22, // 36: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	74, // 37: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	74, // 38: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	17, // 39: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	37, // 40: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	39, // 41: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	45, // 42: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	55, // 43: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	56, // 44: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	59, // 45: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	54, // 46: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	53, // 47: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	51, // 48: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	52, // 49: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	10, // 50: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	22, // 51: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	74, // 52: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	74, // 53: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	0,  // 54: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	31, // 55: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	56, // 56: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	41, // 57: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	43, // 58: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	12, // 59: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	16, // 60: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	26, // 61: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	57, // 62: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	13, // 63: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	25, // 64: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	33, // 65: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	36, // 66: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	20, // 67: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	40, // 68: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	42, // 69: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	44, // 70: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	46, // 71: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	47, // 72: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	48, // 73: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	49, // 74: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	49, // 75: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	64, // 76: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	60, // 77: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	62, // 78: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	66, // 79: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	15, // 80: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	17, // 81: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	32, // 82: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	58, // 83: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	14, // 84: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	11, // 85: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	11, // 86: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	37, // 87: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	11, // 88: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	41, // 89: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	43, // 90: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	45, // 91: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	11, // 92: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	11, // 93: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	11, // 94: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	50, // 95: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	50, // 96: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	65, // 97: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	61, // 98: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	63, // 99: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	67, // 100: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	80, // [80:101] is the sub-list for method output_type
+	59, // [59:80] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -5244,13 +6119,15 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
+	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   54,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

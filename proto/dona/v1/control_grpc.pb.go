@@ -22,9 +22,12 @@ const (
 	ControlPlane_RegisterEndpoint_FullMethodName = "/dona.v1.ControlPlane/RegisterEndpoint"
 	ControlPlane_WatchConfig_FullMethodName      = "/dona.v1.ControlPlane/WatchConfig"
 	ControlPlane_ReportStats_FullMethodName      = "/dona.v1.ControlPlane/ReportStats"
+	ControlPlane_WatchIngress_FullMethodName     = "/dona.v1.ControlPlane/WatchIngress"
+	ControlPlane_GetDrainStatus_FullMethodName   = "/dona.v1.ControlPlane/GetDrainStatus"
 	ControlPlane_SetFlag_FullMethodName          = "/dona.v1.ControlPlane/SetFlag"
 	ControlPlane_StartRollout_FullMethodName     = "/dona.v1.ControlPlane/StartRollout"
 	ControlPlane_ControlRollout_FullMethodName   = "/dona.v1.ControlPlane/ControlRollout"
+	ControlPlane_SetWeights_FullMethodName       = "/dona.v1.ControlPlane/SetWeights"
 	ControlPlane_RegisterArtifact_FullMethodName = "/dona.v1.ControlPlane/RegisterArtifact"
 	ControlPlane_CreateRelease_FullMethodName    = "/dona.v1.ControlPlane/CreateRelease"
 	ControlPlane_StartDeployment_FullMethodName  = "/dona.v1.ControlPlane/StartDeployment"
@@ -122,6 +125,27 @@ type ControlPlaneClient interface {
 	// `flag.exposure` for each service in it, and `stats.gap` in each service of the
 	// batch when sequences are missing before it.
 	ReportStats(ctx context.Context, in *StatsBatch, opts ...grpc.CallOption) (*ReportAck, error)
+	// Streams the ingress rules that the caller may use: the full list first, and
+	// again whenever a rule or a sharing policy changes it.
+	//
+	// Refuses:
+	// - INVALID_ARGUMENT: caller_service or caller_region is invalid.
+	// - UNAVAILABLE: this host is stopping.
+	//
+	// Durability: reads only.
+	//
+	// Audit: none.
+	WatchIngress(ctx context.Context, in *WatchIngressRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[IngressRules], error)
+	// Reports whether the clients connected to this host have stopped using a
+	// draining endpoint. Poll every host before you stop the endpoint.
+	//
+	// Refuses:
+	// - INVALID_ARGUMENT: service or endpoint_id is invalid.
+	//
+	// Durability: reads only.
+	//
+	// Audit: none.
+	GetDrainStatus(ctx context.Context, in *GetDrainStatusRequest, opts ...grpc.CallOption) (*DrainStatus, error)
 	// Sets or deletes a flag. The first one makes the service. The same rule again
 	// changes nothing and makes no entry.
 	//
@@ -184,6 +208,20 @@ type ControlPlaneClient interface {
 	// Audit: `rollout.pause`, `rollout.resume`, `rollout.step`, `rollout.promote`,
 	// `rollout.abort`, `quarantine.lift`, with the reason.
 	ControlRollout(ctx context.Context, in *ControlRolloutRequest, opts ...grpc.CallOption) (*RolloutStatus, error)
+	// Sets or clears the traffic split of a service without a rollout.
+	//
+	// Refuses:
+	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
+	//     weights do not add up to 100%.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
+	//     weight is quarantined or has no eligible endpoint; clear is set while the
+	//     policy has hold_new_variants.
+	//
+	// Durability: hard.
+	//
+	// Audit: `weights.set`.
+	SetWeights(ctx context.Context, in *SetWeightsRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Keeps a build of a service for good. The first one makes the service. The same
 	// version with the same digest again returns what is there, whatever else the
 	// request says.
@@ -402,6 +440,35 @@ func (c *controlPlaneClient) ReportStats(ctx context.Context, in *StatsBatch, op
 	return out, nil
 }
 
+func (c *controlPlaneClient) WatchIngress(ctx context.Context, in *WatchIngressRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[IngressRules], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ControlPlane_ServiceDesc.Streams[2], ControlPlane_WatchIngress_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchIngressRequest, IngressRules]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ControlPlane_WatchIngressClient = grpc.ServerStreamingClient[IngressRules]
+
+func (c *controlPlaneClient) GetDrainStatus(ctx context.Context, in *GetDrainStatusRequest, opts ...grpc.CallOption) (*DrainStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DrainStatus)
+	err := c.cc.Invoke(ctx, ControlPlane_GetDrainStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlPlaneClient) SetFlag(ctx context.Context, in *SetFlagRequest, opts ...grpc.CallOption) (*Empty, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Empty)
@@ -426,6 +493,16 @@ func (c *controlPlaneClient) ControlRollout(ctx context.Context, in *ControlRoll
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RolloutStatus)
 	err := c.cc.Invoke(ctx, ControlPlane_ControlRollout_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlPlaneClient) SetWeights(ctx context.Context, in *SetWeightsRequest, opts ...grpc.CallOption) (*Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Empty)
+	err := c.cc.Invoke(ctx, ControlPlane_SetWeights_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -504,7 +581,7 @@ func (c *controlPlaneClient) GetStatus(ctx context.Context, in *GetStatusRequest
 
 func (c *controlPlaneClient) WatchStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StatusReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &ControlPlane_ServiceDesc.Streams[2], ControlPlane_WatchStatus_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &ControlPlane_ServiceDesc.Streams[3], ControlPlane_WatchStatus_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -644,6 +721,27 @@ type ControlPlaneServer interface {
 	// `flag.exposure` for each service in it, and `stats.gap` in each service of the
 	// batch when sequences are missing before it.
 	ReportStats(context.Context, *StatsBatch) (*ReportAck, error)
+	// Streams the ingress rules that the caller may use: the full list first, and
+	// again whenever a rule or a sharing policy changes it.
+	//
+	// Refuses:
+	// - INVALID_ARGUMENT: caller_service or caller_region is invalid.
+	// - UNAVAILABLE: this host is stopping.
+	//
+	// Durability: reads only.
+	//
+	// Audit: none.
+	WatchIngress(*WatchIngressRequest, grpc.ServerStreamingServer[IngressRules]) error
+	// Reports whether the clients connected to this host have stopped using a
+	// draining endpoint. Poll every host before you stop the endpoint.
+	//
+	// Refuses:
+	// - INVALID_ARGUMENT: service or endpoint_id is invalid.
+	//
+	// Durability: reads only.
+	//
+	// Audit: none.
+	GetDrainStatus(context.Context, *GetDrainStatusRequest) (*DrainStatus, error)
 	// Sets or deletes a flag. The first one makes the service. The same rule again
 	// changes nothing and makes no entry.
 	//
@@ -706,6 +804,20 @@ type ControlPlaneServer interface {
 	// Audit: `rollout.pause`, `rollout.resume`, `rollout.step`, `rollout.promote`,
 	// `rollout.abort`, `quarantine.lift`, with the reason.
 	ControlRollout(context.Context, *ControlRolloutRequest) (*RolloutStatus, error)
+	// Sets or clears the traffic split of a service without a rollout.
+	//
+	// Refuses:
+	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
+	//     weights do not add up to 100%.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
+	//     weight is quarantined or has no eligible endpoint; clear is set while the
+	//     policy has hold_new_variants.
+	//
+	// Durability: hard.
+	//
+	// Audit: `weights.set`.
+	SetWeights(context.Context, *SetWeightsRequest) (*Empty, error)
 	// Keeps a build of a service for good. The first one makes the service. The same
 	// version with the same digest again returns what is there, whatever else the
 	// request says.
@@ -891,6 +1003,12 @@ func (UnimplementedControlPlaneServer) WatchConfig(*WatchConfigRequest, grpc.Ser
 func (UnimplementedControlPlaneServer) ReportStats(context.Context, *StatsBatch) (*ReportAck, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportStats not implemented")
 }
+func (UnimplementedControlPlaneServer) WatchIngress(*WatchIngressRequest, grpc.ServerStreamingServer[IngressRules]) error {
+	return status.Error(codes.Unimplemented, "method WatchIngress not implemented")
+}
+func (UnimplementedControlPlaneServer) GetDrainStatus(context.Context, *GetDrainStatusRequest) (*DrainStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDrainStatus not implemented")
+}
 func (UnimplementedControlPlaneServer) SetFlag(context.Context, *SetFlagRequest) (*Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetFlag not implemented")
 }
@@ -899,6 +1017,9 @@ func (UnimplementedControlPlaneServer) StartRollout(context.Context, *StartRollo
 }
 func (UnimplementedControlPlaneServer) ControlRollout(context.Context, *ControlRolloutRequest) (*RolloutStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method ControlRollout not implemented")
+}
+func (UnimplementedControlPlaneServer) SetWeights(context.Context, *SetWeightsRequest) (*Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetWeights not implemented")
 }
 func (UnimplementedControlPlaneServer) RegisterArtifact(context.Context, *RegisterArtifactRequest) (*Artifact, error) {
 	return nil, status.Error(codes.Unimplemented, "method RegisterArtifact not implemented")
@@ -993,6 +1114,35 @@ func _ControlPlane_ReportStats_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ControlPlane_WatchIngress_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchIngressRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ControlPlaneServer).WatchIngress(m, &grpc.GenericServerStream[WatchIngressRequest, IngressRules]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ControlPlane_WatchIngressServer = grpc.ServerStreamingServer[IngressRules]
+
+func _ControlPlane_GetDrainStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDrainStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).GetDrainStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_GetDrainStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).GetDrainStatus(ctx, req.(*GetDrainStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ControlPlane_SetFlag_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetFlagRequest)
 	if err := dec(in); err != nil {
@@ -1043,6 +1193,24 @@ func _ControlPlane_ControlRollout_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlPlaneServer).ControlRollout(ctx, req.(*ControlRolloutRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ControlPlane_SetWeights_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetWeightsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).SetWeights(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_SetWeights_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).SetWeights(ctx, req.(*SetWeightsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1268,6 +1436,10 @@ var ControlPlane_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _ControlPlane_ReportStats_Handler,
 		},
 		{
+			MethodName: "GetDrainStatus",
+			Handler:    _ControlPlane_GetDrainStatus_Handler,
+		},
+		{
 			MethodName: "SetFlag",
 			Handler:    _ControlPlane_SetFlag_Handler,
 		},
@@ -1278,6 +1450,10 @@ var ControlPlane_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ControlRollout",
 			Handler:    _ControlPlane_ControlRollout_Handler,
+		},
+		{
+			MethodName: "SetWeights",
+			Handler:    _ControlPlane_SetWeights_Handler,
 		},
 		{
 			MethodName: "RegisterArtifact",
@@ -1333,6 +1509,11 @@ var ControlPlane_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchConfig",
 			Handler:       _ControlPlane_WatchConfig_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchIngress",
+			Handler:       _ControlPlane_WatchIngress_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -24,31 +24,45 @@ const (
 
 // svc/<service>/rollout: the service's newest rollout, live or ended.
 type Rollout struct {
-	state             protoimpl.MessageState  `protogen:"open.v1"`
-	Id                string                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Spec              *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	State             v1.RolloutStatus_State  `protobuf:"varint,3,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
-	PausedFrom        v1.RolloutStatus_State  `protobuf:"varint,4,opt,name=paused_from,json=pausedFrom,proto3,enum=dona.v1.RolloutStatus_State" json:"paused_from,omitempty"` // PAUSED: where RESUME goes back to
-	StepIndex         uint32                  `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	StepStartedMs     int64                   `protobuf:"varint,6,opt,name=step_started_ms,json=stepStartedMs,proto3" json:"step_started_ms,omitempty"`               // store clock
-	StepStartedUnixMs int64                   `protobuf:"varint,7,opt,name=step_started_unix_ms,json=stepStartedUnixMs,proto3" json:"step_started_unix_ms,omitempty"` // wall clock, to judge reports without a config version
-	WeightsVersion    uint64                  `protobuf:"varint,8,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`              // revision of the weights record that began the step
-	DwellMs           uint64                  `protobuf:"varint,9,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                                   // served in this step
-	LastTickMs        int64                   `protobuf:"varint,10,opt,name=last_tick_ms,json=lastTickMs,proto3" json:"last_tick_ms,omitempty"`
-	Reason            string                  `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`
-	CanaryGoneSinceMs int64                   `protobuf:"varint,12,opt,name=canary_gone_since_ms,json=canaryGoneSinceMs,proto3" json:"canary_gone_since_ms,omitempty"` // store clock, when a tick first saw none; 0 = has a legal endpoint
-	Unverified        bool                    `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"`                                            // an operator promoted it without the evidence
-	CreatedMs         int64                   `protobuf:"varint,14,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	EndedMs           int64                   `protobuf:"varint,15,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	Analysis          []*v1.AnalysisResult    `protobuf:"bytes,16,rep,name=analysis,proto3" json:"analysis,omitempty"`                                    // the newest of this step for each query, in their order
-	CanaryRequests    uint64                  `protobuf:"varint,17,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"` // of the current or last step, as Step last saw them
-	CanaryErrors      uint64                  `protobuf:"varint,18,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
-	Transitions       uint64                  `protobuf:"varint,19,opt,name=transitions,proto3" json:"transitions,omitempty"`                                         // taken so far, the start included
-	CanaryGoneMs      uint64                  `protobuf:"varint,20,opt,name=canary_gone_ms,json=canaryGoneMs,proto3" json:"canary_gone_ms,omitempty"`                 // ticked without a legal canary endpoint, counted like dwell
-	AnalysisBeganMs   []int64                 `protobuf:"varint,21,rep,packed,name=analysis_began_ms,json=analysisBeganMs,proto3" json:"analysis_began_ms,omitempty"` // store clock, of each analysis; 0 = nothing measured in this step
-	AnalysisState     [][]byte                `protobuf:"bytes,22,rep,name=analysis_state,json=analysisState,proto3" json:"analysis_state,omitempty"`                 // what the provider of each query gets back at its next call; empty = nothing, or too long to be kept
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	state               protoimpl.MessageState  `protogen:"open.v1"`
+	Id                  string                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Spec                *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
+	State               v1.RolloutStatus_State  `protobuf:"varint,3,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
+	PausedFrom          v1.RolloutStatus_State  `protobuf:"varint,4,opt,name=paused_from,json=pausedFrom,proto3,enum=dona.v1.RolloutStatus_State" json:"paused_from,omitempty"` // PAUSED: where RESUME goes back to
+	StepIndex           uint32                  `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	StepStartedMs       int64                   `protobuf:"varint,6,opt,name=step_started_ms,json=stepStartedMs,proto3" json:"step_started_ms,omitempty"`               // store clock
+	StepStartedUnixMs   int64                   `protobuf:"varint,7,opt,name=step_started_unix_ms,json=stepStartedUnixMs,proto3" json:"step_started_unix_ms,omitempty"` // wall clock, to judge reports without a config version
+	WeightsVersion      uint64                  `protobuf:"varint,8,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`              // revision of the weights record that began the step
+	DwellMs             uint64                  `protobuf:"varint,9,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                                   // served in this step
+	LastTickMs          int64                   `protobuf:"varint,10,opt,name=last_tick_ms,json=lastTickMs,proto3" json:"last_tick_ms,omitempty"`
+	Reason              string                  `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`
+	CanaryGoneSinceMs   int64                   `protobuf:"varint,12,opt,name=canary_gone_since_ms,json=canaryGoneSinceMs,proto3" json:"canary_gone_since_ms,omitempty"` // store clock, when a tick first saw none; 0 = has a legal endpoint
+	Unverified          bool                    `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"`                                            // an operator promoted it without the evidence
+	CreatedMs           int64                   `protobuf:"varint,14,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	EndedMs             int64                   `protobuf:"varint,15,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
+	Analysis            []*v1.AnalysisResult    `protobuf:"bytes,16,rep,name=analysis,proto3" json:"analysis,omitempty"`                                    // the newest of this step for each query, in their order
+	CanaryRequests      uint64                  `protobuf:"varint,17,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"` // of the current or last step, as Step last saw them
+	CanaryErrors        uint64                  `protobuf:"varint,18,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	Transitions         uint64                  `protobuf:"varint,19,opt,name=transitions,proto3" json:"transitions,omitempty"`                                              // taken so far, the start included
+	CanaryGoneMs        uint64                  `protobuf:"varint,20,opt,name=canary_gone_ms,json=canaryGoneMs,proto3" json:"canary_gone_ms,omitempty"`                      // ticked without a legal canary endpoint, counted like dwell
+	AnalysisBeganMs     []int64                 `protobuf:"varint,21,rep,packed,name=analysis_began_ms,json=analysisBeganMs,proto3" json:"analysis_began_ms,omitempty"`      // store clock, of each analysis; 0 = nothing measured in this step
+	AnalysisState       [][]byte                `protobuf:"bytes,22,rep,name=analysis_state,json=analysisState,proto3" json:"analysis_state,omitempty"`                      // what the provider of each query gets back at its next call; empty = nothing, or too long to be kept
+	FirstWeightsVersion uint64                  `protobuf:"varint,23,opt,name=first_weights_version,json=firstWeightsVersion,proto3" json:"first_weights_version,omitempty"` // weights_version of the first step
+	StepsStartedMs      []int64                 `protobuf:"varint,24,rep,packed,name=steps_started_ms,json=stepsStartedMs,proto3" json:"steps_started_ms,omitempty"`         // store clock, by step
+	UnmeasuredMs        uint64                  `protobuf:"varint,25,opt,name=unmeasured_ms,json=unmeasuredMs,proto3" json:"unmeasured_ms,omitempty"`                        // part of dwell_ms that does not count toward the step duration
+	StalledMs           uint64                  `protobuf:"varint,26,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`                                 // time without progress in this step
+	AwaitingApproval    bool                    `protobuf:"varint,27,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
+	Approved            bool                    `protobuf:"varint,28,opt,name=approved,proto3" json:"approved,omitempty"`
+	ControlSplit        bool                    `protobuf:"varint,29,opt,name=control_split,json=controlSplit,proto3" json:"control_split,omitempty"`      // the step runs at 50% to obtain a baseline from stable
+	Deferred            v1.RolloutStatus_State  `protobuf:"varint,30,opt,name=deferred,proto3,enum=dona.v1.RolloutStatus_State" json:"deferred,omitempty"` // ROLLED_BACK or ABORTED, once stable can serve
+	KeepSplit           bool                    `protobuf:"varint,31,opt,name=keep_split,json=keepSplit,proto3" json:"keep_split,omitempty"`               // deferred, and the step's weights remain in force
+	Crashes             uint32                  `protobuf:"varint,32,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	QueryFailures       []*QueryFailures        `protobuf:"bytes,33,rep,name=query_failures,json=queryFailures,proto3" json:"query_failures,omitempty"`       // in this step, by query
+	StableRegions       []string                `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`       // where stable had endpoints at the start
+	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"` // the canary of a deferred rollback that this rollout replaced
+	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`       // as of the last tick, the gate last
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Rollout) Reset() {
@@ -235,6 +249,261 @@ func (x *Rollout) GetAnalysisState() [][]byte {
 	return nil
 }
 
+func (x *Rollout) GetFirstWeightsVersion() uint64 {
+	if x != nil {
+		return x.FirstWeightsVersion
+	}
+	return 0
+}
+
+func (x *Rollout) GetStepsStartedMs() []int64 {
+	if x != nil {
+		return x.StepsStartedMs
+	}
+	return nil
+}
+
+func (x *Rollout) GetUnmeasuredMs() uint64 {
+	if x != nil {
+		return x.UnmeasuredMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetStalledMs() uint64 {
+	if x != nil {
+		return x.StalledMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetAwaitingApproval() bool {
+	if x != nil {
+		return x.AwaitingApproval
+	}
+	return false
+}
+
+func (x *Rollout) GetApproved() bool {
+	if x != nil {
+		return x.Approved
+	}
+	return false
+}
+
+func (x *Rollout) GetControlSplit() bool {
+	if x != nil {
+		return x.ControlSplit
+	}
+	return false
+}
+
+func (x *Rollout) GetDeferred() v1.RolloutStatus_State {
+	if x != nil {
+		return x.Deferred
+	}
+	return v1.RolloutStatus_State(0)
+}
+
+func (x *Rollout) GetKeepSplit() bool {
+	if x != nil {
+		return x.KeepSplit
+	}
+	return false
+}
+
+func (x *Rollout) GetCrashes() uint32 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
+}
+
+func (x *Rollout) GetQueryFailures() []*QueryFailures {
+	if x != nil {
+		return x.QueryFailures
+	}
+	return nil
+}
+
+func (x *Rollout) GetStableRegions() []string {
+	if x != nil {
+		return x.StableRegions
+	}
+	return nil
+}
+
+func (x *Rollout) GetFallbackVariant() string {
+	if x != nil {
+		return x.FallbackVariant
+	}
+	return ""
+}
+
+func (x *Rollout) GetBuiltinChecks() []*v1.AnalysisResult {
+	if x != nil {
+		return x.BuiltinChecks
+	}
+	return nil
+}
+
+type QueryFailures struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	LastMs        int64                  `protobuf:"varint,2,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"` // store clock
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryFailures) Reset() {
+	*x = QueryFailures{}
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryFailures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryFailures) ProtoMessage() {}
+
+func (x *QueryFailures) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryFailures.ProtoReflect.Descriptor instead.
+func (*QueryFailures) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *QueryFailures) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *QueryFailures) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+// svc/<service>/open: calls in flight during a rollout, by reporter.
+type OpenReports struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reports       []*OpenReport          `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenReports) Reset() {
+	*x = OpenReports{}
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenReports) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenReports) ProtoMessage() {}
+
+func (x *OpenReports) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenReports.ProtoReflect.Descriptor instead.
+func (*OpenReports) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *OpenReports) GetReports() []*OpenReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type OpenReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reporter      string                 `protobuf:"bytes,1,opt,name=reporter,proto3" json:"reporter,omitempty"`
+	ReceivedMs    int64                  `protobuf:"varint,2,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"` // store clock
+	Calls         []*v1.OpenCalls        `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenReport) Reset() {
+	*x = OpenReport{}
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenReport) ProtoMessage() {}
+
+func (x *OpenReport) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenReport.ProtoReflect.Descriptor instead.
+func (*OpenReport) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *OpenReport) GetReporter() string {
+	if x != nil {
+		return x.Reporter
+	}
+	return ""
+}
+
+func (x *OpenReport) GetReceivedMs() int64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
+func (x *OpenReport) GetCalls() []*v1.OpenCalls {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
 // svc/<service>/counts: what the reports of one step add up to. A record of
 // another rollout or step reads as empty.
 type StepCounts struct {
@@ -244,13 +513,16 @@ type StepCounts struct {
 	WeightsVersion uint64                 `protobuf:"varint,3,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`
 	Canary         *Histogram             `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`
 	Stable         *Histogram             `protobuf:"bytes,5,opt,name=stable,proto3" json:"stable,omitempty"`
+	LateCanary     *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
+	LateStable     *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
+	EarlierStable  *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"` // sum of the earlier steps
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -262,7 +534,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -275,7 +547,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StepCounts) GetRolloutId() string {
@@ -313,6 +585,27 @@ func (x *StepCounts) GetStable() *Histogram {
 	return nil
 }
 
+func (x *StepCounts) GetLateCanary() *Histogram {
+	if x != nil {
+		return x.LateCanary
+	}
+	return nil
+}
+
+func (x *StepCounts) GetLateStable() *Histogram {
+	if x != nil {
+		return x.LateStable
+	}
+	return nil
+}
+
+func (x *StepCounts) GetEarlierStable() *Histogram {
+	if x != nil {
+		return x.EarlierStable
+	}
+	return nil
+}
+
 // win/<service>/<variant>: the rolling window, one bucket a second.
 type Window struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -323,7 +616,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -335,7 +628,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -348,7 +641,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Window) GetBuckets() []*Bucket {
@@ -368,7 +661,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +673,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +686,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Bucket) GetSecond() int64 {
@@ -414,14 +707,15 @@ type Histogram struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Requests      uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
 	Errors        uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
-	Counts        []uint64               `protobuf:"varint,3,rep,packed,name=counts,proto3" json:"counts,omitempty"` // by latency bucket, see host/rollout; trailing zeros left out
+	Counts        []uint64               `protobuf:"varint,3,rep,packed,name=counts,proto3" json:"counts,omitempty"`       // by latency bucket, see host/rollout; trailing zeros left out
+	Abandoned     []uint64               `protobuf:"varint,4,rep,packed,name=abandoned,proto3" json:"abandoned,omitempty"` // by time waited, in the same buckets; not included in requests
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +727,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +740,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Histogram) GetRequests() uint64 {
@@ -470,11 +764,18 @@ func (x *Histogram) GetCounts() []uint64 {
 	return nil
 }
 
+func (x *Histogram) GetAbandoned() []uint64 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return nil
+}
+
 var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xdd\x06\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xb2\v\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -504,7 +805,34 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\vtransitions\x18\x13 \x01(\x04R\vtransitions\x12$\n" +
 	"\x0ecanary_gone_ms\x18\x14 \x01(\x04R\fcanaryGoneMs\x12*\n" +
 	"\x11analysis_began_ms\x18\x15 \x03(\x03R\x0fanalysisBeganMs\x12%\n" +
-	"\x0eanalysis_state\x18\x16 \x03(\fR\ranalysisState\"\xcd\x01\n" +
+	"\x0eanalysis_state\x18\x16 \x03(\fR\ranalysisState\x122\n" +
+	"\x15first_weights_version\x18\x17 \x01(\x04R\x13firstWeightsVersion\x12(\n" +
+	"\x10steps_started_ms\x18\x18 \x03(\x03R\x0estepsStartedMs\x12#\n" +
+	"\runmeasured_ms\x18\x19 \x01(\x04R\funmeasuredMs\x12\x1d\n" +
+	"\n" +
+	"stalled_ms\x18\x1a \x01(\x04R\tstalledMs\x12+\n" +
+	"\x11awaiting_approval\x18\x1b \x01(\bR\x10awaitingApproval\x12\x1a\n" +
+	"\bapproved\x18\x1c \x01(\bR\bapproved\x12#\n" +
+	"\rcontrol_split\x18\x1d \x01(\bR\fcontrolSplit\x128\n" +
+	"\bdeferred\x18\x1e \x01(\x0e2\x1c.dona.v1.RolloutStatus.StateR\bdeferred\x12\x1d\n" +
+	"\n" +
+	"keep_split\x18\x1f \x01(\bR\tkeepSplit\x12\x18\n" +
+	"\acrashes\x18  \x01(\rR\acrashes\x12>\n" +
+	"\x0equery_failures\x18! \x03(\v2\x17.state.v1.QueryFailuresR\rqueryFailures\x12%\n" +
+	"\x0estable_regions\x18\" \x03(\tR\rstableRegions\x12)\n" +
+	"\x10fallback_variant\x18# \x01(\tR\x0ffallbackVariant\x12>\n" +
+	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\">\n" +
+	"\rQueryFailures\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
+	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
+	"\vOpenReports\x12.\n" +
+	"\areports\x18\x01 \x03(\v2\x14.state.v1.OpenReportR\areports\"s\n" +
+	"\n" +
+	"OpenReport\x12\x1a\n" +
+	"\breporter\x18\x01 \x01(\tR\breporter\x12\x1f\n" +
+	"\vreceived_ms\x18\x02 \x01(\x03R\n" +
+	"receivedMs\x12(\n" +
+	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xf5\x02\n" +
 	"\n" +
 	"StepCounts\x12\x1d\n" +
 	"\n" +
@@ -513,16 +841,22 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"step_index\x18\x02 \x01(\rR\tstepIndex\x12'\n" +
 	"\x0fweights_version\x18\x03 \x01(\x04R\x0eweightsVersion\x12+\n" +
 	"\x06canary\x18\x04 \x01(\v2\x13.state.v1.HistogramR\x06canary\x12+\n" +
-	"\x06stable\x18\x05 \x01(\v2\x13.state.v1.HistogramR\x06stable\"4\n" +
+	"\x06stable\x18\x05 \x01(\v2\x13.state.v1.HistogramR\x06stable\x124\n" +
+	"\vlate_canary\x18\x06 \x01(\v2\x13.state.v1.HistogramR\n" +
+	"lateCanary\x124\n" +
+	"\vlate_stable\x18\a \x01(\v2\x13.state.v1.HistogramR\n" +
+	"lateStable\x12:\n" +
+	"\x0eearlier_stable\x18\b \x01(\v2\x13.state.v1.HistogramR\rearlierStable\"4\n" +
 	"\x06Window\x12*\n" +
 	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\"K\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12)\n" +
-	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"W\n" +
+	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"u\n" +
 	"\tHistogram\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x16\n" +
-	"\x06counts\x18\x03 \x03(\x04R\x06countsB\x96\x01\n" +
+	"\x06counts\x18\x03 \x03(\x04R\x06counts\x12\x1c\n" +
+	"\tabandoned\x18\x04 \x03(\x04R\tabandonedB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -537,31 +871,43 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
-	(*StepCounts)(nil),             // 1: state.v1.StepCounts
-	(*Window)(nil),                 // 2: state.v1.Window
-	(*Bucket)(nil),                 // 3: state.v1.Bucket
-	(*Histogram)(nil),              // 4: state.v1.Histogram
-	(*v1.StartRolloutRequest)(nil), // 5: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 6: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 7: dona.v1.AnalysisResult
+	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
+	(*OpenReports)(nil),            // 2: state.v1.OpenReports
+	(*OpenReport)(nil),             // 3: state.v1.OpenReport
+	(*StepCounts)(nil),             // 4: state.v1.StepCounts
+	(*Window)(nil),                 // 5: state.v1.Window
+	(*Bucket)(nil),                 // 6: state.v1.Bucket
+	(*Histogram)(nil),              // 7: state.v1.Histogram
+	(*v1.StartRolloutRequest)(nil), // 8: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 9: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 10: dona.v1.AnalysisResult
+	(*v1.OpenCalls)(nil),           // 11: dona.v1.OpenCalls
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	5, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	6, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	6, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	7, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	4, // 4: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	4, // 5: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	3, // 6: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	4, // 7: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	8,  // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	9,  // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	9,  // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	10, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	9,  // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
+	10, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	3,  // 7: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	11, // 8: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	7,  // 9: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	7,  // 10: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	7,  // 11: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	7,  // 12: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	7,  // 13: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	6,  // 14: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	7,  // 15: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -575,7 +921,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -442,6 +442,8 @@ type EndpointState struct {
 	Generation    uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"` // of the registration that wrote it
 	Draining      bool                   `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`
 	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
+	InstanceId    uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	Failed        bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -525,6 +527,133 @@ func (x *EndpointState) GetOut() bool {
 	return false
 }
 
+func (x *EndpointState) GetInstanceId() uint64 {
+	if x != nil {
+		return x.InstanceId
+	}
+	return 0
+}
+
+func (x *EndpointState) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+// svc/<service>/crashes: the most recent endpoint failures, oldest first.
+type Crashes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Crashes       []*Crash               `protobuf:"bytes,1,rep,name=crashes,proto3" json:"crashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Crashes) Reset() {
+	*x = Crashes{}
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Crashes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Crashes) ProtoMessage() {}
+
+func (x *Crashes) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
+func (*Crashes) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Crashes) GetCrashes() []*Crash {
+	if x != nil {
+		return x.Crashes
+	}
+	return nil
+}
+
+type Crash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
+	AtMs          int64                  `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`                    // store clock
+	InstanceId    uint64                 `protobuf:"fixed64,4,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // set if only the connection is known to be lost: the entry is removed if this instance returns
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Crash) Reset() {
+	*x = Crash{}
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Crash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Crash) ProtoMessage() {}
+
+func (x *Crash) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Crash.ProtoReflect.Descriptor instead.
+func (*Crash) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Crash) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *Crash) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *Crash) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *Crash) GetInstanceId() uint64 {
+	if x != nil {
+		return x.InstanceId
+	}
+	return 0
+}
+
 // svc/<service>/flag/<key>; index svc/<service>/flag.
 type FlagState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -535,7 +664,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +676,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +689,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -581,7 +710,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +722,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +735,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -633,7 +762,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +774,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +787,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -680,7 +809,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +821,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +834,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -746,7 +875,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +887,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +900,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -793,7 +922,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -805,7 +934,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -818,7 +947,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -857,7 +986,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +998,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1011,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Planning) GetHost() string {
@@ -957,7 +1086,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x04Cell\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04live\x18\x03 \x01(\rR\x04live\"\xc5\x02\n" +
+	"\x04live\x18\x03 \x01(\rR\x04live\"\xfe\x02\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -967,10 +1096,22 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"generation\x18\x05 \x01(\x04R\n" +
 	"generation\x12\x1a\n" +
 	"\bdraining\x18\x06 \x01(\bR\bdraining\x12\x10\n" +
-	"\x03out\x18\a \x01(\bR\x03out\x1a9\n" +
+	"\x03out\x18\a \x01(\bR\x03out\x12\x1f\n" +
+	"\vinstance_id\x18\b \x01(\x06R\n" +
+	"instanceId\x12\x16\n" +
+	"\x06failed\x18\t \x01(\bR\x06failed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"2\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"4\n" +
+	"\aCrashes\x12)\n" +
+	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\"x\n" +
+	"\x05Crash\x12\x1f\n" +
+	"\vendpoint_id\x18\x01 \x01(\tR\n" +
+	"endpointId\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\x12\x13\n" +
+	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
+	"\vinstance_id\x18\x04 \x01(\x06R\n" +
+	"instanceId\"2\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\"Z\n" +
 	"\aWeights\x120\n" +
@@ -1013,7 +1154,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_state_v1_service_proto_goTypes = []any{
 	(*ServiceHead)(nil),        // 0: state.v1.ServiceHead
 	(*ServiceList)(nil),        // 1: state.v1.ServiceList
@@ -1022,37 +1163,40 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*ExposureTally)(nil),      // 4: state.v1.ExposureTally
 	(*Cell)(nil),               // 5: state.v1.Cell
 	(*EndpointState)(nil),      // 6: state.v1.EndpointState
-	(*FlagState)(nil),          // 7: state.v1.FlagState
-	(*Weights)(nil),            // 8: state.v1.Weights
-	(*Quarantine)(nil),         // 9: state.v1.Quarantine
-	(*QuarantinedVariant)(nil), // 10: state.v1.QuarantinedVariant
-	(*Policy)(nil),             // 11: state.v1.Policy
-	(*PlanState)(nil),          // 12: state.v1.PlanState
-	(*Planning)(nil),           // 13: state.v1.Planning
-	nil,                        // 14: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),             // 15: dona.v1.Reason
-	(*v1.Endpoint)(nil),        // 16: dona.v1.Endpoint
-	(*v1.FlagRule)(nil),        // 17: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),   // 18: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),   // 19: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),            // 20: dona.v1.Plan
+	(*Crashes)(nil),            // 7: state.v1.Crashes
+	(*Crash)(nil),              // 8: state.v1.Crash
+	(*FlagState)(nil),          // 9: state.v1.FlagState
+	(*Weights)(nil),            // 10: state.v1.Weights
+	(*Quarantine)(nil),         // 11: state.v1.Quarantine
+	(*QuarantinedVariant)(nil), // 12: state.v1.QuarantinedVariant
+	(*Policy)(nil),             // 13: state.v1.Policy
+	(*PlanState)(nil),          // 14: state.v1.PlanState
+	(*Planning)(nil),           // 15: state.v1.Planning
+	nil,                        // 16: state.v1.EndpointState.LabelsEntry
+	(v1.Reason)(0),             // 17: dona.v1.Reason
+	(*v1.Endpoint)(nil),        // 18: dona.v1.Endpoint
+	(*v1.FlagRule)(nil),        // 19: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),   // 20: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),   // 21: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),            // 22: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	5,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	4,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	15, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	16, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	14, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	17, // 5: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	18, // 6: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	10, // 7: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	19, // 8: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	20, // 9: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	17, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	18, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	16, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	8,  // 5: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	19, // 6: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	20, // 7: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	12, // 8: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	21, // 9: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	22, // 10: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1066,7 +1210,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
