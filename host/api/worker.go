@@ -67,12 +67,6 @@ func (s *WorkerControlPlane) WatchSnapshots(req *controlplanev1.WatchSnapshotsRe
 	if err := checkChecksum("last_checksum", req.LastChecksum, true); err != nil {
 		return err
 	}
-	if err := checkCount("last_version", req.LastVersion); err != nil {
-		return err
-	}
-	if err := checkCount("last_ownership_epoch", req.LastOwnershipEpoch); err != nil {
-		return err
-	}
 	if err := ownWorker(stream.Context(), req.WorkerId); err != nil {
 		return err
 	}
@@ -282,16 +276,6 @@ func checkChecksum(field string, sum []byte, optional bool) error {
 	default:
 		return refusal.Field(field, "has %d bytes: allowed are 32", n)
 	}
-}
-
-// mostCounted is more than any version or epoch comes to.
-const mostCounted = 1 << 53
-
-func checkCount(field string, n uint64) error {
-	if n > mostCounted {
-		return refusal.Field(field, "is %d: allowed are 0 to %d", n, uint64(mostCounted))
-	}
-	return nil
 }
 
 func checkTime(field string, t *timestamppb.Timestamp) error {

@@ -11,13 +11,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/pool/ownership"
+	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 
 // Watch sends a worker its snapshots until ctx ends, the session does, or another
 // stream of the session takes this one's place: the whole one first, another when
 // something of it changed, within Coalesce, and again before half of its time is over.
-// Each is on record before it is sent. Refusals: Precondition, Aborted.
+// Each is on record before it is sent. Refusals: Invalid, Precondition, Aborted.
 func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequest, send func(*controlplanev1.SnapshotUpdate) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,7 +118,9 @@ func (p *Pool) openStream(ctx context.Context, req *controlplanev1.WatchSnapshot
 			return err
 		}
 		c.sent.StreamId = stream
-		c.sent.Version = max(c.sent.Version, req.LastVersion)
+		if c.sent.Version, err = catchUp("last_version", c.sent.Version, req.LastVersion); err != nil {
+			return err
+		}
 		if err := store.Save(tx, issuedKey(c.id), c.sent); err != nil {
 			return err
 		}
@@ -156,8 +159,30 @@ func (p *Pool) issue(ctx context.Context, worker, session, stream string, v *vie
 // is was given out before the store was restored, and no worker takes a lower one.
 func raiseEpoch(tx store.Tx, seen uint64) error {
 	have, err := readEpoch(tx)
-	if err != nil || seen <= have {
+	if err != nil {
+		return err
+	}
+	seen, err = catchUp("last_ownership_epoch", have, seen)
+	if err != nil || seen == have {
 		return err
 	}
 	return store.Save(tx, epochKey, &statev1.PoolEpoch{OwnershipEpoch: seen + 1})
+}
+
+// Limits on the snapshot version and ownership epoch that a worker reports.
+const (
+	alwaysValid    = 1 << 53 // accepted regardless of the stored value
+	maxCatchUp     = 1 << 32 // per request; more than a restore can plausibly lose
+	catchUpCeiling = 1 << 62 // keeps repeated requests from overflowing a counter
+)
+
+// catchUp advances a stored counter towards the value a worker reports, which is ahead
+// after a restore. Workers exit on a rejection, so the limit follows the stored value:
+// every value issued from this store is accepted, however high.
+func catchUp(field string, stored, reported uint64) (uint64, error) {
+	reach := stored + maxCatchUp
+	if limit := max(alwaysValid, reach); reported > limit {
+		return 0, refusal.Field(field, "must be at most %d, got %d", limit, reported)
+	}
+	return max(stored, min(reported, reach, catchUpCeiling)), nil
 }

@@ -61,7 +61,8 @@ type WorkerControlPlaneClient interface {
 	//
 	// Refuses:
 	//   - INVALID_ARGUMENT: a bad worker_id or session_id; last_checksum has neither 32
-	//     bytes nor none; last_version or last_ownership_epoch is over 2^53.
+	//     bytes nor none; last_version or last_ownership_epoch is over 2^53 and more than
+	//     2^32 above the stored value.
 	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
 	//     a snapshot has credentials.
 	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
@@ -270,7 +271,8 @@ type WorkerControlPlaneServer interface {
 	//
 	// Refuses:
 	//   - INVALID_ARGUMENT: a bad worker_id or session_id; last_checksum has neither 32
-	//     bytes nor none; last_version or last_ownership_epoch is over 2^53.
+	//     bytes nor none; last_version or last_ownership_epoch is over 2^53 and more than
+	//     2^32 above the stored value.
 	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
 	//     a snapshot has credentials.
 	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
