@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/agent"
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+)
+
+// workloadOptions configure the SDK client of a long-running command.
+type workloadOptions struct {
+	caller   string // caller service; a workload identity's own service overrides it
+	region   string // caller region, or empty
+	cacheDir string // empty = no disk cache
+}
+
+// workload is the SDK client of a long-running command. It outlives the command's
+// context, which a signal cancels, so that the command can drain before close.
+type workload struct {
+	client   *dona.Client
+	log      *slog.Logger     // stderr; JSON with --json
+	identity *svidfile.Source // nil without mTLS
+	service  string           // of the identity; empty unless it is a workload identity
+
+	stopRenewal context.CancelFunc
+	renewal     sync.WaitGroup
+}
+
+// dialWorkload creates a client from the global flags without waiting for a host.
+// Identity files are reloaded on change, and a workload identity is kept renewed.
+func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona.Option) (*workload, error) {
+	hosts, err := a.hostAddress()
+	if err != nil {
+		return nil, err
+	}
+	if a.timeout <= 0 {
+		return nil, usage("--timeout must be positive, got %s", a.timeout)
+	}
+	w := &workload{log: slog.New(slog.NewTextHandler(a.errOut, nil))}
+	if a.json {
+		w.log = slog.New(slog.NewJSONHandler(a.errOut, nil))
+	}
+	options := []dona.Option{dona.WithLogger(w.log), dona.WithCacheDir(o.cacheDir)}
+	dir, from := a.identity, "--identity"
+	if dir == "" {
+		dir, from = a.getenv("DONA_IDENTITY"), "DONA_IDENTITY"
+	}
+	if dir != "" {
+		w.identity, err = svidfile.Open(dir, svidfile.Options{
+			Failed:   func(err error) { w.log.Warn("invalid identity files; keeping the previous identity", "error", err) },
+			Replaced: func() { w.log.Info("identity reloaded", "dir", dir) },
+		})
+		if err != nil {
+			return nil, configuration("%s: %v", from, err)
+		}
+		if service, ok := strings.CutPrefix(w.identity.ID().Path(), "/svc/"); ok {
+			w.service = service
+		}
+		options = append(options, dona.WithIdentity(w.identity))
+	}
+	options = append(options, dona.WithCaller(cmp.Or(w.service, o.caller), o.region))
+	ctx, w.stopRenewal = context.WithCancel(context.WithoutCancel(ctx))
+	if w.client, err = dona.Dial(ctx, hosts, append(options, extra...)...); err != nil {
+		w.close()
+		return nil, usage("%v", err)
+	}
+	if w.service != "" {
+		w.renewal.Go(func() { agent.RenewFiles(ctx, hosts, dir, w.identity, w.log) })
+	}
+	return w, nil
+}
+
+// close deregisters endpoints and sends pending reports, within two seconds.
+func (w *workload) close() {
+	if w.client != nil {
+		if err := w.client.Close(); err != nil {
+			w.log.Warn("could not deliver the final updates to a host", "error", err)
+		}
+	}
+	w.stopRenewal()
+	w.renewal.Wait()
+	if w.identity != nil {
+		_ = w.identity.Close()
+	}
+}
