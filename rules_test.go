@@ -160,6 +160,9 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s: the name says nothing of what is in it", dir)
 		}
 	}
+	if exec.Command("git", "rev-parse", "HEAD").Run() != nil {
+		t.Skip("missing tool: git")
+	}
 	allowed := []string{"proto", "host", "plugins", "sdk", "builtin", "cmd", "examples", "docs", "PLUGINS.md", "README.md",
 		"Makefile", "go.mod", "go.sum", "buf.yaml", "buf.gen.yaml", "rules_test.go", "links_test.go", "LICENSE"}
 	for _, name := range strings.Fields(output(t, "git", "ls-tree", "--name-only", "HEAD")) {
@@ -171,13 +174,13 @@ func TestNames(t *testing.T) {
 
 func TestFilesStaySmall(t *testing.T) {
 	const most = 500
-	for _, name := range strings.Fields(output(t, "git", "ls-files", "*.go")) {
+	for _, name := range sourceFiles(t, os.DirFS("."), ".go") {
 		if strings.HasSuffix(name, ".pb.go") || strings.HasSuffix(name, "_test.go") {
 			continue
 		}
 		text, err := os.ReadFile(name)
 		if err != nil {
-			continue // removed and not committed yet
+			t.Fatal(err)
 		}
 		if n := bytes.Count(text, []byte("\n")); n > most {
 			t.Errorf("%s has %d lines: at most %d, or it is two files", name, n, most)
@@ -328,7 +331,7 @@ func commandOf(words []string) (command, flags []string) {
 	}
 	// The last words may be names: of a service, a folder, a variant.
 	groups := map[string]int{"artifact": 2, "attest": 2, "completion": 2, "deploy": 2, "flag": 2, "help": 0, "ingress": 2, "operator": 1, "plugin": 2, "policy": 2,
-		"pool": 2, "release": 2, "rollout": 2, "share": 2, "store": 2, "svid": 2}
+		"pool": 2, "release": 2, "rollout": 2, "share": 2, "store": 2, "svid": 2, "weights": 2}
 	if len(command) > 0 {
 		n := 1
 		if of, ok := groups[command[0]]; ok {
@@ -431,6 +434,9 @@ func output(t *testing.T, name string, args ...string) string {
 // TestSnippetsCompile builds every block of Go that a page shows. A block that is no
 // file is one of functions, or of statements; what it names of packages is imported.
 func TestSnippetsCompile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir, err := os.MkdirTemp(".", ".snippets") // in this module; commands skip what begins with a dot
 	if err != nil {
 		t.Fatal(err)
