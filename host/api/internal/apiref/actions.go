@@ -11,7 +11,7 @@ import (
 // that decides it.
 func (w *writer) actions() {
 	verbs := []rollout.Op{rollout.Pause, rollout.Resume, rollout.PromoteStep, rollout.PromoteAll, rollout.Abort}
-	w.line("What each action leads to, by state; – is FAILED_PRECONDITION:")
+	w.line("The resulting state for each action (– means FAILED_PRECONDITION):")
 	w.line("")
 	head, rule := "| state |", "|---|"
 	for _, v := range verbs {
@@ -27,8 +27,8 @@ func (w *writer) actions() {
 		w.line("%s", row)
 	}
 	w.line("")
-	w.line("¹ refused without a legal endpoint of the canary. ² refused while a BREACH stands.")
-	w.line("LIFT_QUARANTINE looks at no state: it needs the variant to be quarantined.")
+	w.line("¹ Rejected if the canary has no eligible endpoint. ² Rejected while a check reports BREACH.")
+	w.line("LIFT_QUARANTINE works in any state, if the variant is quarantined.")
 	w.line("")
 }
 

@@ -31,7 +31,8 @@ func readComments(text string) (comments, error) {
 			if beside != "" {
 				above = append(above, beside)
 			}
-			all[strings.Join(append(append([]string{pkg}, within...), name), ".")] = strings.Join(above, "\n")
+			// An RPC comment may introduce its errors with either label.
+			all[strings.Join(append(append([]string{pkg}, within...), name), ".")] = strings.ReplaceAll(strings.Join(above, "\n"), "\nRefuses:", "\nErrors:")
 			above = nil
 		}
 		switch {

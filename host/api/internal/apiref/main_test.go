@@ -34,7 +34,7 @@ func TestPageIsFresh(t *testing.T) {
 // that the audit log takes, and UNIMPLEMENTED when, and only when, the host does
 // not serve it.
 func TestEveryCallSaysItsRules(t *testing.T) {
-	served := regexp.MustCompile(`(?m)^func \(s \*(\w+)\) (\w+)\(`).FindAllStringSubmatch(sources(t, "host/api/*.go"), -1)
+	served := regexp.MustCompile(`(?m)^func \(\w+ \*(\w+)\) (\w+)\(`).FindAllStringSubmatch(sources(t, "host/api/*.go"), -1)
 	kinds := sources(t, "host/audit/kinds.go")
 	code := regexp.MustCompile(`(?m)^- ([A-Z_]+): `)
 	entry := regexp.MustCompile("`([a-z]+\\.[a-z]+)`")
@@ -86,8 +86,12 @@ func contract() (files []protoreflect.FileDescriptor) {
 }
 
 func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
+	receiver := string(m.Parent().Name())
+	if receiver == "Identity" {
+		receiver = "renewals"
+	}
 	for _, s := range served {
-		if s[1] == string(m.Parent().Name()) && s[2] == string(m.Name()) {
+		if s[1] == receiver && s[2] == string(m.Name()) {
 			return true
 		}
 	}
