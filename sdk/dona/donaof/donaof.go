@@ -123,7 +123,7 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 		return fail(of.NewFlagNotFoundResolutionError(err.Error()))
 	case errors.Is(err, dona.ErrNoData):
 		return fail(of.NewProviderNotReadyResolutionError(err.Error()))
-	case ctx.Err() != nil:
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fail(of.NewGeneralResolutionError(err.Error()))
 	case errors.Is(err, dona.ErrUnit):
 		return fail(of.NewInvalidContextResolutionError(err.Error()))

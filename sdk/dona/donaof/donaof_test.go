@@ -223,3 +223,31 @@ func TestStaleFromTheStart(t *testing.T) {
 		}
 	}
 }
+
+// cancelOnEvaluation cancels a context in the middle of an evaluation.
+type cancelOnEvaluation struct {
+	dona.Observer
+	cancel context.CancelFunc
+}
+
+func (c cancelOnEvaluation) Evaluated(context.Context, string, uint64, string, dona.FlagGave) {
+	c.cancel()
+}
+
+func TestContextCancelledDuringEvaluation(t *testing.T) {
+	h := donatest.Start(t)
+	service(t, h, []string{"v1"}, everyone("all", "v1"))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	s := h.Dial(t, dona.WithObserver(cancelOnEvaluation{cancel: cancel})).Service("shop")
+	if err := s.Ready(ctx); err != nil {
+		t.Fatal(err)
+	}
+	p := donaof.New(s, donaof.Config{})
+	if d := p.StringEvaluation(ctx, "all", "mine", nil); d.Value != "v1" || d.Error() != nil {
+		t.Errorf("cancelled during the evaluation: %+v", d)
+	}
+	if d := p.StringEvaluation(ctx, "all", "mine", nil); d.Value != "mine" || d.ResolutionDetail().ErrorCode != of.GeneralCode {
+		t.Errorf("cancelled before the evaluation: %+v", d)
+	}
+}
