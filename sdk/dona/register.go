@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"strconv"
 	"sync"
 	"time"
@@ -30,6 +31,7 @@ type OwnEndpoint struct {
 	Zone     string // may be empty
 	Labels   map[string]string
 	Capacity uint32 // requests it can have in flight; 0 = not said
+	Failed   bool   // initial state; see Registration.SetFailed
 }
 
 func (e *OwnEndpoint) check() error {
@@ -63,6 +65,7 @@ const defaultHeartbeat = 5 * time.Second
 type Registration struct {
 	client   *Client
 	endpoint OwnEndpoint
+	instance uint64 // lets the host distinguish a restart from a reconnect
 	cancel   context.CancelFunc
 	ended    chan struct{} // the loop has ended
 	accepted chan struct{} // closed with the first acceptance
@@ -74,6 +77,8 @@ type Registration struct {
 	utilization float64
 	inFlight    uint32
 	draining    bool
+	failed      bool
+	newFailure  bool // a transition to failed that no heartbeat has carried yet
 	leaving     bool
 	leaseID     string
 	beats       uint64 // acknowledged at the end
@@ -99,7 +104,8 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 	}
 	loop, cancel := context.WithCancel(c.ctx)
 	r := &Registration{client: c, endpoint: e, cancel: cancel, ended: make(chan struct{}), accepted: make(chan struct{}),
-		refused: make(chan struct{}), nudge: make(chan struct{}, 1), leave: make(chan struct{})}
+		refused: make(chan struct{}), nudge: make(chan struct{}, 1), leave: make(chan struct{}),
+		instance: max(1, rand.Uint64()), failed: e.Failed, newFailure: e.Failed}
 	c.registrations[r] = struct{}{}
 	c.work.Go(func() { r.run(loop) })
 	return r, nil
@@ -156,20 +162,38 @@ func (r *Registration) SetLoad(utilization float64, inFlight uint32) {
 	r.utilization, r.inFlight = min(1, max(0, utilization)), inFlight
 }
 
-// Drain says at once that the endpoint takes no new requests. Calls that run may
-// end; then Close.
+// SetFailed withdraws the endpoint because the application crashed or is unhealthy,
+// or returns it to service. A rollout counts each transition to failed as a crash.
+// SetFailed(false) does not undo Drain.
+func (r *Registration) SetFailed(failed bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if failed != r.failed {
+		r.failed, r.newFailure = failed, r.newFailure || failed
+		r.beatSoon()
+	}
+}
+
+// Drain withdraws the endpoint and returns immediately. Clients keep sending requests
+// until the change reaches them, so use DrainAndWait before you stop a server.
 func (r *Registration) Drain() {
 	r.mu.Lock()
-	r.draining = true
-	r.mu.Unlock()
+	defer r.mu.Unlock()
+	if !r.draining {
+		r.draining = true
+		r.beatSoon()
+	}
+}
+
+func (r *Registration) beatSoon() {
 	select {
 	case r.nudge <- struct{}{}:
 	default:
 	}
 }
 
-// Close takes the endpoint back and waits until the host has confirmed it, or ctx
-// ends; then the host notices by the stream. It does nothing the second time.
+// Close sends any pending state change, deregisters the endpoint and waits until the
+// host confirms or ctx is done. It does not count as a crash, and is idempotent.
 func (r *Registration) Close(ctx context.Context) error {
 	r.mu.Lock()
 	first := !r.leaving
@@ -215,7 +239,8 @@ func (r *Registration) run(ctx context.Context) {
 		}
 		r.client.note(h, err)
 		avoid = h.place
-		r.failed(fmt.Errorf("register %s at host %s: %w", r.endpoint.ID, h.address, err))
+		r.setProblem(fmt.Errorf("register %s at host %s: %w", r.endpoint.ID, h.address, err))
+		changed, replaced := r.nudge, false
 		switch status.Code(err) {
 		case codes.InvalidArgument:
 			close(r.refused) // another attempt would send the same
@@ -224,12 +249,18 @@ func (r *Registration) run(ctx context.Context) {
 			// A newer stream has this id. To come back at once would only start a
 			// fight of two processes over it.
 			retry.Longest()
+			changed, replaced = nil, true
 		}
 		wait := time.NewTimer(retry.Next(r.client.another(h)))
 		select {
 		case <-wait.C:
+		case <-changed:
+			wait.Stop()
 		case <-r.leave:
 			wait.Stop()
+			if !replaced {
+				r.reconnectToLeave(ctx, r.client.next(avoid))
+			}
 			return
 		case <-ctx.Done():
 			wait.Stop()
@@ -238,7 +269,26 @@ func (r *Registration) run(ctx context.Context) {
 	}
 }
 
-func (r *Registration) failed(err error) {
+// leaveTimeout limits the reconnect of a registration that is closed while disconnected.
+const leaveTimeout = time.Second
+
+// reconnectToLeave makes one attempt to release a lease that outlived its stream, as
+// it does when a host restarts. Left to expire, the lease would count as a crash.
+func (r *Registration) reconnectToLeave(ctx context.Context, h *host) {
+	r.mu.Lock()
+	needed := r.leaseID != "" || r.newFailure
+	r.mu.Unlock()
+	if !needed {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	if err := r.stream(ctx, h, func() {}); !errors.Is(err, errLeft) {
+		r.setProblem(fmt.Errorf("deregister %s at host %s: %w", r.endpoint.ID, h.address, err))
+	}
+}
+
+func (r *Registration) setProblem(err error) {
 	r.mu.Lock()
 	r.problem = err
 	r.mu.Unlock()
@@ -276,7 +326,7 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 		if err := stream.RecvMsg(&donav1.RegisterAck{}); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
-		return errors.New("the host ended the stream without accepting")
+		return errors.New("the host closed the stream without accepting the endpoint")
 	}
 	late.Stop()
 	every := defaultHeartbeat
@@ -319,6 +369,13 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 		case <-tick.C:
 		case <-r.nudge:
 		case <-r.leave:
+			select {
+			case <-r.nudge:
+				if err := stream.Send(r.beat(&sequence)); err != nil && !errors.Is(err, io.EOF) {
+					return err
+				}
+			default:
+			}
 			if err := stream.CloseSend(); err != nil {
 				return err
 			}
@@ -332,7 +389,7 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 		case err := <-ended:
 			ended <- err
 			if errors.Is(err, errLeft) {
-				return errors.New("the host ended the registration")
+				return errors.New("the host closed the registration")
 			}
 			return err
 		case <-ctx.Done():
@@ -350,6 +407,12 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	e := &r.endpoint
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	failed := r.failed || r.newFailure
+	if failed != r.failed {
+		r.beatSoon() // already recovered: report the failure now and the recovery next
+	}
+	r.newFailure = false
 	return &donav1.EndpointHeartbeat{Service: e.Service, EndpointId: e.ID, Address: e.Address, Variant: e.Variant, Region: e.Region,
-		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Draining: r.draining, Sequence: *sequence}
+		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
+		InstanceId: r.instance, Draining: r.draining || r.leaving || failed, Failed: failed}
 }

@@ -155,3 +155,70 @@ func TestEndpointsThatAreDescribedWrongly(t *testing.T) {
 		}
 	}
 }
+
+func TestFailureAndRecoveryAreBothReported(t *testing.T) {
+	h := startHost(t)
+	h.heartbeat = time.Hour
+	r := register(t, dial(t, h.address), own)
+	accepted(t, r)
+	r.SetFailed(true)
+	r.SetFailed(false)
+	until(t, "the recovery is reported", func() bool { return h.last("a").Sequence >= 3 })
+	beats := look(h, func() []*donav1.EndpointHeartbeat { return h.beats["a"] })
+	for i, b := range beats {
+		if want := i == 1; b.Failed != want || b.Draining != want {
+			t.Errorf("heartbeat %d is %v, want failed and draining to be %v", i, b, want)
+		}
+	}
+}
+
+func TestCloseSendsAPendingFailure(t *testing.T) {
+	h := startHost(t)
+	instances := map[uint64]bool{0: true}
+	for i := range 20 {
+		c := dial(t, h.address)
+		r := register(t, c, own)
+		if i%2 == 0 {
+			accepted(t, r)
+		}
+		r.SetFailed(true)
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		b := h.last("a")
+		if !b.Failed || !b.Draining || instances[b.InstanceId] {
+			t.Fatalf("last heartbeat is %v, want a failure of a new instance", b)
+		}
+		instances[b.InstanceId] = true
+	}
+}
+
+func TestCloseWhileDisconnectedReleasesTheLease(t *testing.T) {
+	h := startHost(t)
+	c := dial(t, h.address, dona.WithRandom(func() float64 { return 0.99 }))
+	r := register(t, c, own)
+	until(t, "it is registered", func() bool { return h.last("a").Sequence > 1 })
+	instance := h.last("a").InstanceId
+	h.cutStreams()
+	until(t, "it is disconnected", func() bool { return r.Problem() != nil })
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if b := h.last("a"); !b.Draining || b.Failed || b.InstanceId != instance {
+		t.Errorf("last heartbeat is %v, want instance %d draining", b, instance)
+	}
+}
+
+func TestDrainAndWaitOnAHostWithoutDrainStatus(t *testing.T) {
+	t.Parallel()
+	h := startHost(t)
+	r := register(t, dial(t, h.address), own)
+	accepted(t, r)
+	start := time.Now()
+	if err := r.DrainAndWait(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if waited := time.Since(start); waited < 2*time.Second || !h.last("a").Draining {
+		t.Errorf("returned after %s with heartbeat %v", waited, h.last("a"))
+	}
+}

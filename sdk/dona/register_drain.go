@@ -1,0 +1,103 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	drainPoll = 100 * time.Millisecond
+
+	// drainGrace limits the wait for a host that does not respond or a client that
+	// does not confirm. It covers a client's failover and several report intervals.
+	drainGrace = 5 * time.Second
+
+	// drainDelay replaces polling on a host without GetDrainStatus. Such a host
+	// publishes a change within half a second.
+	drainDelay = 2 * time.Second
+)
+
+var errNotWithdrawn = errors.New("the endpoint is still in service; check whether another process uses its ID")
+
+// DrainAndWait withdraws the endpoint and waits until the clients of every host have
+// stopped picking it and finished their calls to it. Then stop the server and call Close.
+//
+// Only ctx limits the wait for calls in flight, so give it a deadline. An unreachable
+// host, or a client that does not confirm the change, is skipped after 5 s. If a host is
+// too old to report drain progress, the wait is a fixed 2 s.
+//
+// It returns an error if ctx is done or no host confirmed the withdrawal. The
+// registration keeps draining in either case.
+func (r *Registration) DrainAndWait(ctx context.Context) error {
+	r.Drain()
+	errs := make([]error, len(r.client.hosts))
+	var polls sync.WaitGroup
+	for i, h := range r.client.hosts {
+		polls.Go(func() {
+			if err := r.awaitDrain(ctx, h); err != nil {
+				errs[i] = fmt.Errorf("drain %s at host %s: %w", r.endpoint.ID, h.address, err)
+			}
+		})
+	}
+	polls.Wait()
+	if ctx.Err() == nil && slices.Contains(errs, nil) {
+		return nil
+	}
+	return errors.Join(errs...)
+}
+
+// awaitDrain polls one host, which knows only the clients connected to it.
+func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
+	var last *donav1.DrainStatus // nil until the endpoint is withdrawn
+	giveUp := time.Now().Add(drainGrace)
+	for {
+		st, err := r.drainStatus(ctx, h)
+		switch {
+		case status.Code(err) == codes.Unimplemented:
+			if sleep(ctx, drainDelay) {
+				return r.Problem()
+			}
+		case errors.Is(err, ErrClosed), status.Code(err) == codes.PermissionDenied:
+			return err
+		case err != nil:
+		case !st.Withdrawn:
+			err = errNotWithdrawn
+		case st.PendingClients == 0 && st.BusyClients == 0:
+			return nil
+		default:
+			if last == nil || st.BusyClients > 0 {
+				giveUp = time.Now().Add(drainGrace)
+			}
+			last = st
+		}
+		if !sleep(ctx, drainPoll) {
+			if last == nil {
+				return context.Cause(ctx)
+			}
+			return fmt.Errorf("%w (clients with calls in flight: %d, unconfirmed: %d)", context.Cause(ctx), last.BusyClients, last.PendingClients)
+		}
+		if st.GetBusyClients() == 0 && time.Now().After(giveUp) {
+			r.client.opts.log.Warn("drain was not fully confirmed", "endpoint", r.endpoint.ID, "host", h.address, "pending_clients", last.GetPendingClients(), "error", err)
+			return err
+		}
+	}
+}
+
+func (r *Registration) drainStatus(ctx context.Context, h *host) (*donav1.DrainStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, drainGrace)
+	defer cancel()
+	api, err := r.client.api(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	return api.GetDrainStatus(ctx, &donav1.GetDrainStatusRequest{Service: r.endpoint.Service, EndpointId: r.endpoint.ID})
+}
