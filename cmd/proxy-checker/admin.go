@@ -21,11 +21,11 @@ func (c *checker) notReady() string {
 	missing := c.plugins.Missing()
 	switch {
 	case c.leaving.Load():
-		return "draining: this checker ends"
+		return "draining: the checker is shutting down"
 	case len(missing) > 0:
 		return fmt.Sprintf("required probes are not ready: %v", missing)
 	case !c.session.Connected():
-		return "the control plane gives no tasks"
+		return "no task stream from the control plane"
 	}
 	return ""
 }
@@ -38,14 +38,14 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descConnected     = describe("connected", "1 while the control plane has this checker on a stream.")
-	descRunning       = describe("checks_running", "Checks that are being made.")
-	descChecks        = describe("checks_total", "Checks that were made, by result.", "result")
-	descReported      = describe("observations_reported_total", "Observations that the control plane took.")
-	descRefused       = describe("observations_refused_total", "Observations that it refused: their lease was over.")
-	descLost          = describe("observations_lost_total", "Observations that could not be reported in time.")
-	descSurplus       = describe("tasks_surplus_total", "Tasks beyond what was asked for, which are left to run out.")
-	descRegistrations = describe("registrations_total", "Registrations, one for each stream and each change of the probes.")
+	descConnected     = describe("connected", "1 while the task stream is connected.")
+	descRunning       = describe("checks_running", "Checks in flight.")
+	descChecks        = describe("checks_total", "Checks completed, by result.", "result")
+	descReported      = describe("observations_reported_total", "Observations accepted by the control plane.")
+	descRefused       = describe("observations_refused_total", "Observations rejected, usually for an expired lease.")
+	descLost          = describe("observations_lost_total", "Observations not delivered in time.")
+	descSurplus       = describe("tasks_surplus_total", "Tasks ignored for exceeding the in-flight limit.")
+	descRegistrations = describe("registrations_total", "Registrations, one per stream or probe change.")
 )
 
 // Describe implements prometheus.Collector.

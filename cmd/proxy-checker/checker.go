@@ -114,7 +114,7 @@ func (c *checker) run(ctx context.Context) error {
 		}()
 		work.Go(func() {
 			if err := admin.Serve(c.admin); !errors.Is(err, http.ErrServerClosed) {
-				c.log.Error("the admin listener ends", "error", err)
+				c.log.Error("admin listener failed", "error", err)
 			}
 		})
 		c.log.Info("admin", "listen", c.admin.Addr())

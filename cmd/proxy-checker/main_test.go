@@ -421,15 +421,15 @@ func TestUsage(t *testing.T) {
 		code int
 		says string
 	}{
-		{nil, nil, startup.ExitUsage, "-control-plane is missing"},
-		{[]string{"-control-plane", "127.0.0.1:1"}, nil, startup.ExitUsage, "-checker-id is missing"},
+		{nil, nil, startup.ExitUsage, "-control-plane is required"},
+		{[]string{"-control-plane", "127.0.0.1:1"}, nil, startup.ExitUsage, "-checker-id is required"},
 		{[]string{"-checker-id", "c"}, []string{"PROXY_POOL_CONTROL_PLANE_ADDRESS=127.0.0.1:1"}, startup.ExitUsage, "PROXY_POOL_CHECKER_INSTANCE_ID"},
 		{[]string{"-levels", "basic,basic"}, nil, startup.ExitUsage, "twice"},
-		{[]string{"-levels", "all"}, nil, startup.ExitUsage, "allowed are basic, egress and target"},
-		{[]string{"-max-in-flight", "257"}, nil, startup.ExitUsage, "1 to 256"},
+		{[]string{"-levels", "all"}, nil, startup.ExitUsage, "list of basic, egress and target"},
+		{[]string{"-max-in-flight", "257"}, nil, startup.ExitUsage, "between 1 and 256"},
 		{[]string{"-nope"}, nil, startup.ExitUsage, "-help"},
 		{[]string{"-control-plane", "127.0.0.1:1", "-checker-id", "c", "-instance-id", "i"}, nil, startup.ExitConfig, "checkerTLS"},
-		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=1"}, startup.ExitUsage, "true and false"},
+		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=1"}, startup.ExitUsage, "true or false"},
 		{[]string{"-help"}, nil, startup.ExitOK, ""},
 	} {
 		var stdout, stderr bytes.Buffer

@@ -20,7 +20,7 @@ func (g *gateway) adminHandler() http.Handler {
 // notReady says why no traffic should come here, empty when it should.
 func (g *gateway) notReady() string {
 	if g.leaving.Load() {
-		return "draining: this gateway ends"
+		return "draining: the gateway is shutting down"
 	}
 	switch s := g.worker.State(); {
 	case s == worker.Starting:
@@ -28,7 +28,7 @@ func (g *gateway) notReady() string {
 	case s != worker.Serving:
 		return s.String() + ": no valid snapshot from the control plane"
 	case !g.listening.Load():
-		return "starting: nobody listens for clients yet"
+		return "starting: the client listener is not open yet"
 	}
 	return ""
 }
@@ -41,24 +41,24 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descConnections = describe("client_connections", "Connections of clients that are open.")
-	descTunnels     = describe("tunnels", "Tunnels that are open.")
-	descWaiting     = describe("waiting_requests", "Requests that wait for a proxy.")
-	descInUse       = describe("leases", "Places on proxies that are reserved or in use.")
-	descProxies     = describe("proxies", "Proxies of the snapshot that can be used.")
-	descSnapshot    = describe("snapshot_version", "Version of the snapshot that is used, 0 before the first.")
-	descState       = describe("state", "1 for what this gateway may do by the age of its snapshot.", "state")
-	descRequests    = describe("requests_total", "Heads of requests that were read.")
-	descAnswers     = describe("answers_total", "Answers to clients, a tunnel as 200; own = made by the gateway.", "code", "own")
-	descRetried     = describe("retries_total", "Attempts through another proxy.")
-	descDirect      = describe("direct_total", "Requests that went to their target without a proxy.")
-	descReused      = describe("reused_connections_total", "Requests on an upstream connection that was kept.")
-	descPanics      = describe("panics_total", "Bugs that ended a connection; the log has each of them.")
-	descBytes       = describe("tunnel_bytes_total", "Bytes of tunnels; up = from clients.", "direction")
-	descReported    = describe("outcomes_reported_total", "Outcomes that the control plane has.")
-	descDropped     = describe("outcomes_dropped_total", "Outcomes that found the queue full.")
+	descConnections = describe("client_connections", "Open client connections.")
+	descTunnels     = describe("tunnels", "Open tunnels.")
+	descWaiting     = describe("waiting_requests", "Requests waiting for a proxy.")
+	descInUse       = describe("leases", "Proxy slots reserved or in use.")
+	descProxies     = describe("proxies", "Usable proxies in the snapshot.")
+	descSnapshot    = describe("snapshot_version", "Current snapshot version, or 0.")
+	descState       = describe("state", "1 for the current worker state.", "state")
+	descRequests    = describe("requests_total", "Requests received.")
+	descAnswers     = describe("answers_total", "Responses; tunnels count as 200, own = gateway-generated.", "code", "own")
+	descRetried     = describe("retries_total", "Retries through another proxy.")
+	descDirect      = describe("direct_total", "Requests forwarded without a proxy.")
+	descReused      = describe("reused_connections_total", "Requests sent on a pooled connection.")
+	descPanics      = describe("panics_total", "Panics recovered and logged.")
+	descBytes       = describe("tunnel_bytes_total", "Tunnel bytes; up = from clients.", "direction")
+	descReported    = describe("outcomes_reported_total", "Outcomes delivered to the control plane.")
+	descDropped     = describe("outcomes_dropped_total", "Outcomes dropped because the queue was full.")
 	descSessions    = describe("sessions_total", "Registrations with the control plane.")
-	descRefused     = describe("snapshots_refused_total", "Snapshots that did not hold.")
+	descRefused     = describe("snapshots_refused_total", "Snapshots rejected as invalid.")
 )
 
 // Describe implements prometheus.Collector.

@@ -108,7 +108,7 @@ func trusting(file string) (*tls.Config, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s has no certificate", file)
+		return nil, fmt.Errorf("%s contains no certificate", file)
 	}
 	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}, nil
 }
@@ -176,7 +176,7 @@ func (g *gateway) run(ctx context.Context) error {
 	if g.admin != nil {
 		work.Go(func() {
 			if err := admin.Serve(g.admin); !errors.Is(err, http.ErrServerClosed) {
-				g.log.Error("the admin listener ends", "error", err)
+				g.log.Error("admin listener failed", "error", err)
 			}
 		})
 	}
@@ -186,7 +186,7 @@ func (g *gateway) run(ctx context.Context) error {
 	case <-ctx.Done():
 	case err = <-served:
 	case err = <-fatal:
-		g.log.Error("the control plane does not take this worker; what the view allows goes on", "error", err)
+		g.log.Error("the control plane rejected this worker; serving from the last snapshot until it expires", "error", err)
 		g.outlast(ctx)
 	}
 	g.leave()
@@ -238,7 +238,7 @@ func (g *gateway) reload(ctx context.Context) {
 			text = err.Error()
 		}
 		if text != last && text != "" {
-			g.log.Warn("passwords stay as they were", "error", text)
+			g.log.Warn("cannot reload passwords; keeping the previous ones", "error", text)
 		}
 		last = text
 	}

@@ -18,7 +18,7 @@ type door struct {
 	shut     bool         // for good
 }
 
-var errShut = errors.New("the gateway takes no clients any more")
+var errShut = errors.New("the gateway is no longer accepting clients")
 
 // newDoor finds out whether the address can be had. With port 0, which nobody can know
 // before, it is listened on from now on.

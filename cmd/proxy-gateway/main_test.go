@@ -566,27 +566,27 @@ func TestSettings(t *testing.T) {
 		code       int
 		want       string
 	}{
-		{"no address", plain, id[2:], nil, startup.ExitUsage, "-control-plane is missing: give it, or PROXY_POOL_CONTROL_PLANE_ADDRESS"},
+		{"no address", plain, id[2:], nil, startup.ExitUsage, "-control-plane is required; pass the flag or set PROXY_POOL_CONTROL_PLANE_ADDRESS"},
 		{"no cluster", plain, append(append([]string{}, id[:2]...), id[4:]...), nil, startup.ExitUsage, "PROXY_POOL_CLUSTER_ID"},
 		{"no worker", plain, append(append([]string{}, id[:4]...), id[6:]...), nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
 		{"no instance", plain, id[:6], nil, startup.ExitUsage, "PROXY_POOL_INSTANCE_ID"},
-		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is missing"},
+		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is required"},
 		{"no worker, and no TLS", "", id[:4], nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
 		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id is "w:1"`},
 		{"a zone that is none", plain, append(id[:8:8], "-zone", "a b"), nil, startup.ExitUsage, `-zone is "a b"`},
-		{"one address for two", plain, append(id[:8:8], "-listen", "127.0.0.1:1", "-admin-listen", "127.0.0.1:1"), nil, startup.ExitUsage, "-admin-listen is 127.0.0.1:1"},
+		{"one address for two", plain, append(id[:8:8], "-listen", "127.0.0.1:1", "-admin-listen", "127.0.0.1:1"), nil, startup.ExitUsage, "-admin-listen and -listen must differ, both are 127.0.0.1:1"},
 		{"unknown flag", plain, []string{"-nonsense"}, nil, startup.ExitUsage, "nonsense"},
 		{"an argument", plain, []string{"start"}, nil, startup.ExitUsage, `unexpected argument "start"`},
 		{"identity without TLS", plain, append(id[:4:4], "-auto-identity"), nil, startup.ExitUsage, "mode is disabled"},
 		{"identity by variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, startup.ExitUsage, "mode is disabled"},
-		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, startup.ExitUsage, "allowed are true and false"},
-		{"identity of another worker", tlsOf(good), append(id[:6:6], "-auto-identity"), nil, startup.ExitUsage, "finds worker w7"},
+		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, startup.ExitUsage, "must be true or false"},
+		{"identity of another worker", tlsOf(good), append(id[:6:6], "-auto-identity"), nil, startup.ExitUsage, "found worker w7"},
 		{"plaintext over the network", plain, append([]string{"-control-plane", "192.0.2.1:7600"}, id[2:]...), nil, startup.ExitConfig, "not on loopback"},
 		{"no TLS", "", id, nil, startup.ExitConfig, "controlPlane.gatewayTLS"},
 		{"TLS files that are not there", tlsOf(filepath.Join(dir, "none")), id, nil, startup.ExitConfig, "none/cert.pem"},
 		{"a key that others can read", tlsOf(open), id, nil, startup.ExitConfig, "chmod 600 "},
 		{"open to all", plain, append(id[:8:8], "-listen", "0.0.0.0:0"), nil, startup.ExitConfig, "gateway.anybody"},
-		{"no address to listen on", plain, append(id[:8:8], "-listen", "here"), nil, startup.ExitConfig, "allowed is host:port"},
+		{"no address to listen on", plain, append(id[:8:8], "-listen", "here"), nil, startup.ExitConfig, "must be host:port"},
 		{"many errors", plain + "gateway:\n  lissten: x\n  limits: {idle: soon, idle: 5s, waiting: 0}\n  clients: [{name: a}, {name: 'b:c', passwordFile: p}]\n  upstreams: {allow: [private]}\nnothing: 1\n", id, nil, startup.ExitConfig, ""},
 		{"no YAML", "a: [", id, nil, startup.ExitConfig, "yaml"},
 	} {
@@ -607,7 +607,7 @@ func TestSettings(t *testing.T) {
 				for _, want := range []string{
 					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: anybody, clients, limits, listen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
 					":4:24: gateway.limits.idle: is there a second time", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is missing",
-					"gateway.clients[1].name: is \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
+					"gateway.clients[1].name: must be 1 to 128 bytes without a colon, got \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
 				} {
 					if !strings.Contains(errs.String(), want) {
 						t.Errorf("no %q in\n%s", want, errs.String())

@@ -74,7 +74,7 @@ func TestOwnAddresses(t *testing.T) {
 		text, _ := io.ReadAll(answer.Body)
 		_ = answer.Body.Close()
 		_ = conn.Close()
-		if answer.StatusCode != http.StatusForbidden || !strings.Contains(string(text), "this gateway itself listens there") {
+		if answer.StatusCode != http.StatusForbidden || !strings.Contains(string(text), "this gateway's own listener") {
 			t.Errorf("CONNECT %s is answered %d: %s", to, answer.StatusCode, text)
 		}
 	}

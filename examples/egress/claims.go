@@ -28,10 +28,10 @@ func (s *stage) claims() []claim {
 	var out []claim
 	f := &s.facts
 	if f.asked > 0 {
-		out = append(out, claim{ok: f.answered == f.asked, text: fmt.Sprintf("%d of %d requests through each gateway and each kind of proxy were answered", f.answered, f.asked)})
+		out = append(out, claim{ok: f.answered == f.asked, text: fmt.Sprintf("%d of %d requests succeeded, covering every gateway and proxy protocol", f.answered, f.asked)})
 	}
 	if f.back > 0 {
-		out = append(out, claim{ok: true, text: fmt.Sprintf("the checker found the killed proxy out after %s, and well again %s after its return", seconds(f.found), seconds(f.back))})
+		out = append(out, claim{ok: true, text: fmt.Sprintf("the checker detected the killed proxy after %s, and its recovery %s after the restart", seconds(f.found), seconds(f.back))})
 	}
 	if !f.gatewayBack.IsZero() {
 		out = append(out, s.survivedGateway())
@@ -44,7 +44,7 @@ func (s *stage) claims() []claim {
 	}
 	for _, k := range s.kills {
 		took, ok := s.load.goesOn(k)
-		out = append(out, claim{ok: ok && took <= goesOnIn, text: fmt.Sprintf("after %s was killed, new requests were answered in each upstream within %s", k.what, seconds(took))})
+		out = append(out, claim{ok: ok && took <= goesOnIn, text: fmt.Sprintf("after %s was killed, new requests succeeded on every upstream within %s", k.what, seconds(took))})
 	}
 	if s.load != nil {
 		out = append(out, s.requests()...)
@@ -69,7 +69,7 @@ func (s *stage) survivedGateway() claim {
 			again++
 		}
 	}
-	return claim{ok: other > 0 && again > 0, text: fmt.Sprintf("a gateway was dead (kill -9) for %s, in which the other led %d requests; it has led %d since", seconds(f.gatewayBack.Sub(f.gatewayDead)), other, again)}
+	return claim{ok: other > 0 && again > 0, text: fmt.Sprintf("a gateway was down (kill -9) for %s while the other forwarded %d requests; it has forwarded %d since", seconds(f.gatewayBack.Sub(f.gatewayDead)), other, again)}
 }
 
 // survivedHost wants requests to have been answered without a host, and proxies to
@@ -79,28 +79,28 @@ func (s *stage) survivedHost() claim {
 	alone, failed := s.load.between(f.hostDead, f.hostBack)
 	switch {
 	case len(alone) == 0 || failed > 0:
-		return claim{ok: false, text: fmt.Sprintf("without a host %d of %d requests failed", failed, len(alone))}
+		return claim{ok: false, text: fmt.Sprintf("%d of %d requests failed during the host outage", failed, len(alone))}
 	case !maps.Equal(f.ownersBefore, f.ownersAfter):
-		return claim{ok: false, text: fmt.Sprintf("proxies changed hands over the host's restart: %v, then %v", f.ownersBefore, f.ownersAfter)}
+		return claim{ok: false, text: fmt.Sprintf("proxy owners changed across the host restart: %v, then %v", f.ownersBefore, f.ownersAfter)}
 	}
-	return claim{ok: true, text: fmt.Sprintf("the host was dead (kill -9) for %s, in which %d requests were answered and none failed; each proxy kept its owner, and both gateways were connected %s after",
+	return claim{ok: true, text: fmt.Sprintf("the host was down (kill -9) for %s while %d requests succeeded and none failed; each proxy kept its owner, and both gateways reconnected within %s",
 		seconds(f.hostBack.Sub(f.hostDead)), len(alone), seconds(f.connectedAfter))}
 }
 
 func (x *extraction) claim() claim {
-	text := fmt.Sprintf("a proxy was extracted once nothing ran through it: refused %d times in %s of downloads, given out %s after their end and %s after its last request; the same key had the same answer, and nobody else has used it since",
+	text := fmt.Sprintf("a proxy was extracted only when idle: rejected %d times during %s of downloads, granted %s after they finished and %s after its last request; the same key returned the same response, and no other client has used it since",
 		x.refused, seconds(x.waited), seconds(x.given.Sub(x.released)), seconds(x.given.Sub(x.lastUse)))
 	switch {
 	case x.refused == 0:
-		return claim{ok: false, text: "the extraction was not asked for while downloads ran"}
+		return claim{ok: false, text: "no extraction was attempted during the downloads"}
 	case x.lastUse.After(x.released):
-		return claim{ok: false, text: fmt.Sprintf("the extracted proxy got a request %s after the downloads were let go", x.lastUse.Sub(x.released))}
+		return claim{ok: false, text: fmt.Sprintf("the extracted proxy received a request %s after the downloads were released", x.lastUse.Sub(x.released))}
 	case !x.replayed:
-		return claim{ok: false, text: "the same key did not have the same answer"}
+		return claim{ok: false, text: "the same key returned a different response"}
 	case x.direct != x.proxy.target.exit:
 		return claim{ok: false, text: fmt.Sprintf("a request through the extracted proxy came from %s, not %s", x.direct, x.proxy.target.exit)}
 	case x.later != 0:
-		return claim{ok: false, text: fmt.Sprintf("%d requests of others went through the extracted proxy", x.later)}
+		return claim{ok: false, text: fmt.Sprintf("%d requests from other clients used the extracted proxy", x.later)}
 	}
 	return claim{ok: true, text: text}
 }
@@ -131,12 +131,12 @@ func (s *stage) requests() []claim {
 	for _, c := range s.clients {
 		parts = append(parts, fmt.Sprintf("%s %d", c.name, byClient[c.name]))
 	}
-	text := fmt.Sprintf("failed requests: %d of %d (%s), all under way at a kill or begun within a second after", failed, len(all), strings.Join(parts, ", "))
+	text := fmt.Sprintf("failed requests: %d of %d (%s), all in flight at a kill or started within a second of it", failed, len(all), strings.Join(parts, ", "))
 	if failed == 0 {
 		text = fmt.Sprintf("failed requests: 0 of %d (%s)", len(all), strings.Join(parts, ", "))
 	}
 	if len(s.missing) > 0 {
-		text += "; not on this machine: " + strings.Join(s.missing, ", ")
+		text += "; not installed: " + strings.Join(s.missing, ", ")
 	}
 	out := []claim{{ok: len(all) > 0, text: text}}
 	for _, why := range slices.Sorted(maps.Keys(excused)) {
@@ -148,7 +148,7 @@ func (s *stage) requests() []claim {
 		}
 	}
 	if len(wrong) > 0 {
-		out = append(out, claim{ok: false, text: fmt.Sprintf("%d requests went wrong: %s", len(wrong), strings.Join(wrong[:min(len(wrong), 5)], "; "))})
+		out = append(out, claim{ok: false, text: fmt.Sprintf("%d requests had unexpected results: %s", len(wrong), strings.Join(wrong[:min(len(wrong), 5)], "; "))})
 	}
 	return out
 }
@@ -170,7 +170,7 @@ func (s *stage) secret() claim {
 		}
 	}
 	if len(where) > 0 {
-		return claim{ok: false, text: "the proxies' password is in " + strings.Join(where, ", ")}
+		return claim{ok: false, text: "the proxy password appears in " + strings.Join(where, ", ")}
 	}
-	return claim{ok: true, text: fmt.Sprintf("the proxies' password is in none of %d logs", len(logs))}
+	return claim{ok: true, text: fmt.Sprintf("the proxy password appears in none of %d logs", len(logs))}
 }

@@ -73,34 +73,34 @@ func TestClaims(t *testing.T) {
 			for i := range s.load.sent {
 				s.load.sent[i].gateway = 0
 			}
-		}, "the other led 0 requests"},
+		}, "the other forwarded 0 requests"},
 		{"the gateway leads none any more", func(s *stage) {
 			for i := range s.load.sent {
 				s.load.sent[i].gateway = 1
 			}
-		}, "it has led 0 since"},
-		{"one fails without a host", failing(110, statusError{503, "no"}, "Go", false), "without a host 1 of 20 requests failed"},
-		{"a proxy changes hands", func(s *stage) { s.facts.ownersAfter["http-1"] = "gateway-2" }, "proxies changed hands"},
-		{"nothing was refused", func(s *stage) { s.facts.extraction.refused = 0 }, "was not asked for while downloads ran"},
-		{"used after the release", func(s *stage) { s.facts.extraction.lastUse = s.facts.extraction.given }, "got a request 1s after"},
-		{"another answer", func(s *stage) { s.facts.extraction.replayed = false }, "the same key did not have"},
+		}, "it has forwarded 0 since"},
+		{"one fails without a host", failing(110, statusError{503, "no"}, "Go", false), "1 of 20 requests failed during the host outage"},
+		{"a proxy changes hands", func(s *stage) { s.facts.ownersAfter["http-1"] = "gateway-2" }, "proxy owners changed"},
+		{"nothing was refused", func(s *stage) { s.facts.extraction.refused = 0 }, "no extraction was attempted"},
+		{"used after the release", func(s *stage) { s.facts.extraction.lastUse = s.facts.extraction.given }, "received a request 1s after"},
+		{"another answer", func(s *stage) { s.facts.extraction.replayed = false }, "the same key returned a different"},
 		{"another address", func(s *stage) { s.facts.extraction.direct = "203.0.113.9" }, "came from 203.0.113.9, not 203.0.113.3"},
-		{"used by others", func(s *stage) { s.facts.extraction.later = 2 }, "2 requests of others"},
+		{"used by others", func(s *stage) { s.facts.extraction.later = 2 }, "2 requests from other clients"},
 		{"nothing goes on", func(s *stage) { s.load.sent = s.load.sent[:100] }, "after the host was killed, new requests"},
 		{"it goes on late", func(s *stage) {
 			for i := 100; i < 155; i++ {
 				s.load.sent[i].upstream, s.load.sent[i].exit = "http", s.proxies[0].target.exit
 				s.load.sent[i].client = "Go"
 			}
-		}, "after the host was killed, new requests were answered in each upstream within 5."},
-		{"one fails later", failing(33, statusError{502, "gone"}, "Go", false), "1 requests went wrong"},
+		}, "after the host was killed, new requests succeeded on every upstream within 5."},
+		{"one fails later", failing(33, statusError{502, "gone"}, "Go", false), "1 requests had unexpected results"},
 		{"no status where there was a gateway", failing(21, fail, "Go", false), "no status"},
 		{"by another upstream", func(s *stage) { s.load.sent[0].exit = s.proxies[1].target.exit }, `came from "203.0.113.2"`},
 		{"git reads something else", func(s *stage) { s.load.sent[6].exit = "HEAD" }, `git read "HEAD"`},
 		{"a client that sends nothing", func(s *stage) { s.clients = append(s.clients, client{name: "node"}) }, "node sent nothing"},
 		{"a secret in a log", func(s *stage) {
 			_ = os.WriteFile(filepath.Join(s.dir, "gateway-1.log"), []byte("password=a-secret"), 0o600)
-		}, "the proxies' password is in gateway-1.log"},
+		}, "the proxy password appears in gateway-1.log"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out bytes.Buffer

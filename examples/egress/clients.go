@@ -44,7 +44,7 @@ const read = r => {
 };
 if (url.protocol == "http:") http.request({host, port, path: url.href, headers: {Host: url.host}, agent: false}, read).on("error", fail).end();
 else http.request({host, port, method: "CONNECT", path: url.hostname + ":443", agent: false})
-	.on("connect", (r, socket) => r.statusCode != 200 ? fail("CONNECT is answered " + r.statusCode) :
+	.on("connect", (r, socket) => r.statusCode != 200 ? fail("CONNECT returned " + r.statusCode) :
 		https.get({socket, servername: url.hostname, host: url.hostname, path: url.pathname, agent: false}, read).on("error", fail))
 	.on("error", fail).end();`
 
@@ -105,7 +105,7 @@ func program(ctx context.Context, environ []string, path string, args ...string)
 	}
 	words := strings.Fields(string(out))
 	if len(words) == 0 {
-		return "", fmt.Errorf("%s: it wrote nothing", filepath.Base(path))
+		return "", fmt.Errorf("%s: no output", filepath.Base(path))
 	}
 	return words[0], nil
 }

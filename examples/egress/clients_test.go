@@ -27,7 +27,7 @@ func (w *world) callers() (all []caller) {
 		if os.Getenv(needEnv) == "all" {
 			w.t.Fatalf("%s is needed: %v", name, err)
 		}
-		w.t.Logf("without %s: %v", name, err)
+		w.t.Logf("missing tool: %s (%v)", name, err)
 	}
 	all = append(all, newGoProgram(w.t, w.roots))
 	for name, make := range map[string]func(*world, string) *command{"curl": newCurl, "git": newGit} {
@@ -38,12 +38,12 @@ func (w *world) callers() (all []caller) {
 		}
 	}
 	if err := nodePackages(w.t.Context()); err != nil {
-		missing("Node.js with undici", err)
+		missing("npm", err)
 	} else {
 		all = append(all, newNode(w))
 	}
 	if path, err := findBrowser(); err != nil {
-		missing("Chromium", err)
+		missing("chromium", err)
 	} else {
 		b := startBrowser(w, path, loginKey)
 		b.openAll()

@@ -39,7 +39,7 @@ var errNoProxy = errors.New("no proxy is free")
 // in use.
 func (s *stage) extract(ctx context.Context) error {
 	upstream := upstreams[len(upstreams)-1]
-	s.story.chapter("6. A proxy is extracted from under load")
+	s.story.chapter("6. A proxy is extracted under load")
 	if err := s.shared(ctx); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (s *stage) extract(ctx context.Context) error {
 		}
 	}
 	x.waited = time.Since(asked)
-	s.story.tell("POST /v1/extractions: 503 for %s, for a download is not cut; one proxy gets no new requests", seconds(x.waited))
+	s.story.tell("POST /v1/extractions: 503 for %s because downloads are never interrupted; one proxy is draining", seconds(x.waited))
 	x.released = time.Now()
 	for _, p := range s.of(upstream) {
 		p.target.letGo()
@@ -88,19 +88,19 @@ func (s *stage) extract(ctx context.Context) error {
 	}
 	before, last, holding := x.proxy.target.seen()
 	if holding > 0 {
-		return fmt.Errorf("%s was given out while %d downloads ran through it", x.proxy.name, holding)
+		return fmt.Errorf("%s was extracted while %d downloads ran through it", x.proxy.name, holding)
 	}
 	x.lastUse = last
-	s.story.tell("the downloads end, and %s later %s is given out, which nobody had used for %s", seconds(x.given.Sub(x.released)), x.proxy.name, seconds(x.given.Sub(last)))
+	s.story.tell("the downloads finish; %s later %s is extracted, idle for %s", seconds(x.given.Sub(x.released)), x.proxy.name, seconds(x.given.Sub(last)))
 	again, err := s.post(ctx, upstream)
 	if err != nil {
-		return fmt.Errorf("the same extraction again: %w", err)
+		return fmt.Errorf("repeat the extraction: %w", err)
 	}
 	x.replayed = again.GetReplayed() && again.GetExtractionId() == got.GetExtractionId() && again.GetProxies()[0].GetProxy().GetProxyId() == far.GetProxy().GetProxyId()
 	if x.direct, err = s.direct(ctx, far, "http://"+upstream+hostSuffix+"/"); err != nil {
 		return fmt.Errorf("a request through the extracted proxy: %w", err)
 	}
-	s.story.tell("the same key gives the same proxy again; its new owner's request comes from %s", x.direct)
+	s.story.tell("the same key returns the same proxy; its new owner's request comes from %s", x.direct)
 	if err := sleep(ctx, 1500*time.Millisecond); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (s *stage) holdAll(ctx context.Context, upstream string, downloads *sync.Wa
 			begun++
 			downloads.Go(func() { s.download(ctx, address, "http://"+upstream+hostSuffix+"/hold") })
 		}
-		return fmt.Errorf("%d have none, %d of %d are open", missing, open, begun)
+		return fmt.Errorf("%d proxies have no download; %d of %d downloads are open", missing, open, begun)
 	})
 }
 
@@ -168,14 +168,14 @@ func (s *stage) post(ctx context.Context, upstream string) (*controlplanev1.Extr
 	case answer.StatusCode == http.StatusServiceUnavailable && answer.Header.Get("Retry-After") != "":
 		return nil, errNoProxy
 	case answer.StatusCode != http.StatusCreated && answer.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("POST /v1/extractions is answered %s: %s", answer.Status, text)
+		return nil, fmt.Errorf("POST /v1/extractions returned %s: %s", answer.Status, text)
 	}
 	reply := &controlplanev1.ExtractResponse{}
 	if err := protojson.Unmarshal(text, reply); err != nil {
 		return nil, err
 	}
 	if len(reply.GetProxies()) != 1 {
-		return nil, fmt.Errorf("%d proxies were given for one", len(reply.GetProxies()))
+		return nil, fmt.Errorf("expected one proxy, got %d", len(reply.GetProxies()))
 	}
 	return reply, nil
 }

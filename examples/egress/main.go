@@ -54,10 +54,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("egress", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.Usage = func() {
-		fmt.Fprint(stderr, "egress shows the egress plane with real processes on this machine, in under a minute.\n\n")
+		fmt.Fprint(stderr, "egress demonstrates the egress plane with local processes in under a minute.\n\n")
 		flags.PrintDefaults()
 	}
-	bin := flags.String("bin", "bin", "directory of dona-host, proxy-gateway and proxy-checker")
+	bin := flags.String("bin", "bin", "directory containing dona-host, proxy-gateway and proxy-checker")
 	switch err := flags.Parse(args); {
 	case errors.Is(err, flag.ErrHelp):
 		return exitOK
@@ -91,7 +91,7 @@ type programs struct{ self, host, gateway, checker string }
 
 func findPrograms(dir string) (p programs, err error) {
 	if p.self, err = os.Executable(); err != nil {
-		return p, fmt.Errorf("this program's own file is unknown: %w", err)
+		return p, fmt.Errorf("cannot locate this executable: %w", err)
 	}
 	if dir, err = filepath.Abs(dir); err != nil {
 		return p, err
@@ -102,7 +102,7 @@ func findPrograms(dir string) (p programs, err error) {
 		}
 		*to = filepath.Join(dir, name)
 		if info, err := os.Stat(*to); err != nil || info.IsDir() {
-			return p, fmt.Errorf("there is no program %s: \"make build\" makes it, and -bin says where it is", *to)
+			return p, fmt.Errorf("%s not found; run \"make build\" or set -bin", *to)
 		}
 	}
 	return p, nil
@@ -112,9 +112,9 @@ func findPrograms(dir string) (p programs, err error) {
 func show(ctx context.Context, p programs, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "egress-")
 	if err != nil {
-		return fmt.Errorf("no temporary directory: %w", err)
+		return fmt.Errorf("cannot create a temporary directory: %w", err)
 	}
-	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("it was not over after %s", longest))
+	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("timed out after %s", longest))
 	defer cancel()
 	s := &stage{programs: p, dir: dir, story: newStory(out), spawn: spawn.New(spawn.Environ(os.Environ(), dir))}
 	playErr := s.play(whole)
@@ -138,7 +138,7 @@ func (s *stage) judge(playErr error, left []string) error {
 		claims = append(claims, claim{ok: false, text: l})
 	}
 	if playErr == nil && len(left) == 0 {
-		claims = append(claims, claim{ok: true, text: "every process has ended"})
+		claims = append(claims, claim{ok: true, text: "all processes exited"})
 	}
 	var failed []string
 	for _, c := range claims {
@@ -148,11 +148,11 @@ func (s *stage) judge(playErr error, left []string) error {
 	}
 	if len(failed) == 0 {
 		if err := os.RemoveAll(s.dir); err != nil {
-			failed = append(failed, "the temporary directory stays: "+err.Error())
+			failed = append(failed, "cannot remove the temporary directory: "+err.Error())
 			claims = append(claims, claim{ok: false, text: failed[0]})
 		}
 	}
-	s.story.chapter("What was seen")
+	s.story.chapter("Summary")
 	for _, c := range claims {
 		mark := "  ok     "
 		if !c.ok {
@@ -165,8 +165,8 @@ func (s *stage) judge(playErr error, left []string) error {
 	}
 	if len(failed) > 0 {
 		s.story.line("\nThe logs are in " + s.dir)
-		return fmt.Errorf("it did not show what it promises: %s", strings.Join(failed, "; "))
+		return fmt.Errorf("demo checks failed: %s", strings.Join(failed, "; "))
 	}
-	s.story.line(fmt.Sprintf("\nIt took %.1f s. Next: docs/egress.md and docs/gateway.md.", s.story.elapsed().Seconds()))
+	s.story.line(fmt.Sprintf("\nFinished in %.1f s. Next: docs/egress.md and docs/gateway.md.", s.story.elapsed().Seconds()))
 	return nil
 }

@@ -37,8 +37,8 @@ func TestEgress(t *testing.T) {
 		t.Errorf("ends with %v", err)
 	}
 	want := []string{
-		"12 of 12 requests", "the checker found the killed proxy out", "the other led", "the host was dead", "a proxy was extracted once nothing ran through it", "failed requests: ",
-		"after proxy-1 was killed, new requests", "after gateway-1 was killed, new requests", "after the host was killed, new requests", "password is in none of 14 logs", "every process has ended",
+		"12 of 12 requests", "the checker detected the killed proxy", "the other forwarded", "the host was down", "a proxy was extracted only when idle", "failed requests: ",
+		"after proxy-1 was killed, new requests", "after gateway-1 was killed, new requests", "after the host was killed, new requests", "password appears in none of 14 logs", "all processes exited",
 	}
 	said := strings.Join(strings.Fields(string(out)), " ") // its lines are wrapped
 	for _, w := range want {

@@ -97,7 +97,7 @@ func (s *stage) startProxies(ctx context.Context) error {
 			return err
 		}
 	}
-	s.story.tell("%d upstream proxies listen: %s; they ask for a password", len(s.proxies), kinds())
+	s.story.tell("%d password-protected upstream proxies are listening: %s", len(s.proxies), kinds())
 	return s.writeFiles()
 }
 
@@ -113,9 +113,9 @@ func (s *stage) startPlane(ctx context.Context) error {
 	}
 	reply, err := s.pool.PublishConfig(ctx, &controlplanev1.PublishConfigRequest{Yaml: doc})
 	if err != nil {
-		return fmt.Errorf("publication: %w", err)
+		return fmt.Errorf("publish the configuration: %w", err)
 	}
-	s.story.tell("the host answers on %s (pid %d); revision %d of the configuration is published", s.grpc, s.host.PID(), reply.GetRevision())
+	s.story.tell("the host is listening on %s (pid %d); configuration revision %d is published", s.grpc, s.host.PID(), reply.GetRevision())
 	if err := s.startChecker(); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (s *stage) startPlane(ctx context.Context) error {
 	if err := s.shared(ctx); err != nil {
 		return err
 	}
-	s.story.tell("the checker found all of them well, and each gateway has some of each upstream")
+	s.story.tell("all proxies are healthy, and each gateway owns some from every upstream")
 	return nil
 }
 
@@ -147,7 +147,7 @@ func kinds() string {
 // shared waits until all proxies are checked and have an owner, and no gateway is without
 // one of each upstream.
 func (s *stage) shared(ctx context.Context) error {
-	return s.until(ctx, 30*time.Second, "all proxies to be available and shared out", func(ctx context.Context) error {
+	return s.until(ctx, 30*time.Second, "all proxies to be available and assigned", func(ctx context.Context) error {
 		have, err := s.list(ctx)
 		if err != nil {
 			return err
@@ -193,7 +193,7 @@ func (s *stage) first(ctx context.Context) error {
 					return fmt.Errorf("%s through %s to %s came from %s", c.name, g.name, address, exit)
 				}
 				s.facts.answered++
-				s.story.tell("%s -x http://%s %-23s  comes from %s, by %s", c.name, g.listen, address, exit, p.name)
+				s.story.tell("%s -x http://%s %-23s  exit address %s, via %s", c.name, g.listen, address, exit, p.name)
 			}
 		}
 	}
@@ -206,7 +206,7 @@ func (s *stage) first(ctx context.Context) error {
 	for _, c := range s.clients {
 		names = append(names, c.name)
 	}
-	s.story.tell("from now on %s send requests all the time", strings.Join(names, ", "))
+	s.story.tell("continuous traffic starts from %s", strings.Join(names, ", "))
 	return sleep(ctx, time.Second)
 }
 
@@ -232,7 +232,7 @@ func (s *stage) killProxy(ctx context.Context) error {
 	p := s.proxies[0]
 	err := s.until(ctx, 20*time.Second, "a request through "+p.name, func(context.Context) error {
 		if !p.target.busy() {
-			return errors.New("none is under way")
+			return errors.New("no request is in flight")
 		}
 		return nil
 	})
@@ -241,14 +241,14 @@ func (s *stage) killProxy(ctx context.Context) error {
 	}
 	dead := s.note(p.name, false)
 	p.child.Kill()
-	s.story.tell("kill -9 %d: %s of upstream %s is gone", p.child.PID(), p.name, p.upstream)
+	s.story.tell("kill -9 %d: %s of upstream %s is down", p.child.PID(), p.name, p.upstream)
 	state := func(ctx context.Context, well bool) error {
 		have, err := s.list(ctx)
 		if err != nil {
 			return err
 		}
 		if st := have[p.name]; (st.GetState() == controlplanev1.ProxyStatus_STATE_AVAILABLE) != well {
-			return fmt.Errorf("it is %s: %s", st.GetState(), st.GetLastError())
+			return fmt.Errorf("state is %s: %s", st.GetState(), st.GetLastError())
 		}
 		return nil
 	}
@@ -256,7 +256,7 @@ func (s *stage) killProxy(ctx context.Context) error {
 		return err
 	}
 	s.facts.found = time.Since(dead)
-	s.story.tell("the checker found it out after %s; the gateways had gone on with others at once", seconds(s.facts.found))
+	s.story.tell("the checker detected the failure after %s; the gateways had already failed over", seconds(s.facts.found))
 	if err := sleep(ctx, max(0, 1500*time.Millisecond-time.Since(dead))); err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (s *stage) killProxy(ctx context.Context) error {
 		return err
 	}
 	s.facts.back = time.Since(again)
-	s.story.tell("it was started again, and is available after %s", seconds(s.facts.back))
+	s.story.tell("the proxy was restarted and is available after %s", seconds(s.facts.back))
 	return nil
 }
 
@@ -281,12 +281,12 @@ func (s *stage) killGateway(ctx context.Context) error {
 	g := s.gateways[0]
 	s.facts.gatewayDead = s.note(g.name, true)
 	g.child.Kill()
-	s.story.tell("kill -9 %d: %s is gone, and with it all that it had open", g.child.PID(), g.name)
+	s.story.tell("kill -9 %d: %s is down and its connections are closed", g.child.PID(), g.name)
 	if err := sleep(ctx, 1500*time.Millisecond); err != nil {
 		return err
 	}
 	some, failed := s.load.between(s.facts.gatewayDead.Add(time.Second), time.Now())
-	s.story.tell("requests that began in the second after the first: %d, all by %s; failed: %d", len(some), s.gateways[1].name, failed)
+	s.story.tell("requests started more than 1 s after the kill: %d, all via %s; failed: %d", len(some), s.gateways[1].name, failed)
 	started := time.Now()
 	if err := s.startGateway(g); err != nil {
 		return err
@@ -295,7 +295,7 @@ func (s *stage) killGateway(ctx context.Context) error {
 		return err
 	}
 	s.facts.gatewayBack = time.Now()
-	s.story.tell("started again, it is ready after %s: the same worker with the proxies that it had", seconds(s.facts.gatewayBack.Sub(started)))
+	s.story.tell("restarted and ready after %s, with the same worker ID and proxies", seconds(s.facts.gatewayBack.Sub(started)))
 	return sleep(ctx, time.Second)
 }
 
@@ -311,7 +311,7 @@ func (s *stage) owners(ctx context.Context) (map[string]string, error) {
 
 // killHost kills the host and starts it again on its data.
 func (s *stage) killHost(ctx context.Context) (err error) {
-	s.story.chapter("5. The host is killed; requests go on")
+	s.story.chapter("5. The host is killed; traffic continues")
 	if err := s.shared(ctx); err != nil {
 		return err
 	}
@@ -320,17 +320,17 @@ func (s *stage) killHost(ctx context.Context) (err error) {
 	}
 	s.facts.hostDead = s.note("the host", false)
 	s.host.Kill()
-	s.story.tell("kill -9 %d: there is no control plane", s.host.PID())
+	s.story.tell("kill -9 %d: the control plane is down", s.host.PID())
 	if err := sleep(ctx, hostAway); err != nil {
 		return err
 	}
 	some, failed := s.load.between(s.facts.hostDead, time.Now())
-	s.story.tell("%d requests meanwhile, %d failed: a gateway asks nobody on a request's way", len(some), failed)
+	s.story.tell("%d requests during the outage, %d failed: the host is not on the request path", len(some), failed)
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}
 	s.facts.hostBack = time.Now()
-	s.story.tell("the host is back on its data (pid %d)", s.host.PID())
+	s.story.tell("the host restarted with its existing data (pid %d)", s.host.PID())
 	if err := s.reconnected(ctx); err != nil {
 		return err
 	}
@@ -338,7 +338,7 @@ func (s *stage) killHost(ctx context.Context) (err error) {
 	if s.facts.ownersAfter, err = s.owners(ctx); err != nil {
 		return err
 	}
-	s.story.tell("both gateways are connected, and own what they owned")
+	s.story.tell("both gateways reconnected and kept their proxies")
 	return nil
 }
 
@@ -353,7 +353,7 @@ func (s *stage) reconnected(ctx context.Context) error {
 			// What says so has to have come since the host is back.
 			renewed := w.GetSessionExpiresAt().AsTime().Add(-sessionTTL).After(s.facts.hostBack)
 			if !w.GetConnected() || !renewed || w.GetFenced() || w.GetAcknowledgedVersion() == 0 {
-				return fmt.Errorf("%s is not", w.GetWorkerId())
+				return fmt.Errorf("%s is not connected", w.GetWorkerId())
 			}
 		}
 		if len(reply.GetWorkers()) != len(s.gateways) {

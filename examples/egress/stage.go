@@ -108,12 +108,12 @@ func (s *stage) until(ctx context.Context, limit time.Duration, what string, is 
 		}
 		for _, c := range needs {
 			if dead, how := c.Ended(); dead {
-				return fmt.Errorf("was waiting for %s, and %s ended (%s); %s", what, c.Name(), how, spawn.Tail(s.logOf(c.Name())))
+				return fmt.Errorf("waiting for %s: %s exited (%s); %s", what, c.Name(), how, spawn.Tail(s.logOf(c.Name())))
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("was waiting for %s: %w", what, err)
+			return fmt.Errorf("waiting for %s: %w", what, err)
 		case <-time.After(25 * time.Millisecond):
 		}
 	}
@@ -256,7 +256,7 @@ func (s *stage) startHost(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return s.until(ctx, 20*time.Second, "the host to answer", func(ctx context.Context) error {
+	return s.until(ctx, 20*time.Second, "the host to respond", func(ctx context.Context) error {
 		_, err := s.pool.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
 		return err
 	}, s.host)
@@ -292,7 +292,7 @@ func (g *gateway) ready(ctx context.Context, client *http.Client) error {
 	}
 	defer answer.Body.Close()
 	if text, _ := io.ReadAll(io.LimitReader(answer.Body, 1<<10)); answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("it answers %d %s", answer.StatusCode, bytes.TrimSpace(text))
+		return fmt.Errorf("status %d: %s", answer.StatusCode, bytes.TrimSpace(text))
 	}
 	return nil
 }
@@ -336,9 +336,9 @@ func newPassword() string { return rand.Text() }
 func (s *stage) leave() (problems []string) {
 	for _, c := range []*spawn.Child{s.gateways[0].child, s.gateways[1].child, s.checker, s.host} {
 		if c.Stop(stopIn) {
-			problems = append(problems, fmt.Sprintf("%s did not end within %s and was killed", c.Name(), stopIn))
+			problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", c.Name(), stopIn))
 		} else if _, how := c.Ended(); how != "exit status 0" {
-			problems = append(problems, fmt.Sprintf("%s ended with %s; %s", c.Name(), how, spawn.Tail(s.logOf(c.Name()))))
+			problems = append(problems, fmt.Sprintf("%s exited with %s; %s", c.Name(), how, spawn.Tail(s.logOf(c.Name()))))
 		}
 	}
 	return problems
@@ -366,7 +366,7 @@ func (s *stage) end(gently bool) (problems []string) {
 		s.spawn.KillAll()
 	}
 	for _, name := range s.spawn.StopAll(stopIn) {
-		problems = append(problems, fmt.Sprintf("%s did not end within %s and was killed", name, stopIn))
+		problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", name, stopIn))
 	}
 	s.spawn.Close()
 	if s.conn != nil {

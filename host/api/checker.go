@@ -48,16 +48,16 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 		return nil, err
 	}
 	if len(req.Levels) == 0 {
-		return nil, refusal.Field("levels", "is empty: say which of BASIC, EGRESS and TARGET this checker makes")
+		return nil, refusal.Field("levels", "must include at least one of BASIC, EGRESS and TARGET")
 	}
 	if err := checkLevels(req.Levels); err != nil {
 		return nil, err
 	}
 	if req.MaxInFlight == 0 {
-		return nil, refusal.Field("max_in_flight", "is 0: allowed are 1 and more; more than %d reads as %d", limits.CheckWindow, limits.CheckWindow)
+		return nil, refusal.Field("max_in_flight", "must be at least 1; values above %d are treated as %d", limits.CheckWindow, limits.CheckWindow)
 	}
 	if len(req.Probes) > limits.Probes {
-		return nil, refusal.Field("probes", "has %d plugins: allowed are at most %d", len(req.Probes), limits.Probes)
+		return nil, refusal.Field("probes", "must have at most %d plugins, got %d", limits.Probes, len(req.Probes))
 	}
 	for i, p := range req.Probes {
 		field := fmt.Sprintf("probes[%d]", i)
@@ -65,7 +65,7 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 			return nil, err
 		}
 		if slices.Contains(r.Probes, p.Name) {
-			return nil, refusal.Field(field+".name", "is %s a second time", limits.Quote(p.Name))
+			return nil, refusal.Field(field+".name", "must be unique, got %s twice", limits.Quote(p.Name))
 		}
 		if p.Version != "" {
 			if err := refusal.Check(field+".version", limits.Version(p.Version)); err != nil {
@@ -78,7 +78,7 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 		return nil, err
 	}
 	if req.SupportedProtocolVersion != checkerProtocol {
-		return nil, refusal.New(refusal.Precondition, "the checker speaks protocol version %d, this host speaks %d", req.SupportedProtocolVersion, checkerProtocol)
+		return nil, refusal.New(refusal.Precondition, "the checker uses protocol version %d, this host uses %d", req.SupportedProtocolVersion, checkerProtocol)
 	}
 	window, err := s.Tasks.Register(ctx, r)
 	if err != nil {
@@ -179,7 +179,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 		return nil, err
 	}
 	if n := len(req.Observations); n == 0 || n > limits.Observations {
-		return nil, refusal.Field("observations", "has %d items: allowed are 1 to %d", n, limits.Observations)
+		return nil, refusal.Field("observations", "must have 1 to %d items, got %d", limits.Observations, n)
 	}
 	for i, o := range req.Observations {
 		if err := checkNumbers(fmt.Sprintf("observations[%d].", i), o); err != nil {
@@ -221,13 +221,13 @@ func report(o *controlplanev1.HealthObservation) check.Report {
 // broker's to refuse, with a receipt.
 func checkNumbers(at string, o *controlplanev1.HealthObservation) error {
 	if _, known := controlplanev1.CheckLevel_name[int32(o.GetLevel())]; !known {
-		return refusal.Field(at+"level", "is %d: allowed are BASIC, EGRESS and TARGET", o.GetLevel())
+		return refusal.Field(at+"level", "must be BASIC, EGRESS or TARGET, got %d", o.GetLevel())
 	}
 	if _, known := controlplanev1.HealthObservation_Result_name[int32(o.GetResult())]; !known {
-		return refusal.Field(at+"result", "is %d: allowed are SUCCESS, FAILURE and INCONCLUSIVE", o.GetResult())
+		return refusal.Field(at+"result", "must be SUCCESS, FAILURE or INCONCLUSIVE, got %d", o.GetResult())
 	}
 	if _, known := controlplanev1.ErrorClass_name[int32(o.GetErrorClass())]; !known {
-		return refusal.Field(at+"error_class", "is %d: it is not known to this host", o.GetErrorClass())
+		return refusal.Field(at+"error_class", "has unknown value %d", o.GetErrorClass())
 	}
 	return nil
 }
@@ -243,10 +243,10 @@ func checkLevels(levels []controlplanev1.CheckLevel) error {
 	for i, level := range levels {
 		field := fmt.Sprintf("levels[%d]", i)
 		if _, known := controlplanev1.CheckLevel_name[int32(level)]; !known || level == controlplanev1.CheckLevel_CHECK_LEVEL_UNSPECIFIED {
-			return refusal.Field(field, "is %d: allowed are BASIC, EGRESS and TARGET", level)
+			return refusal.Field(field, "must be BASIC, EGRESS or TARGET, got %d", level)
 		}
 		if slices.Contains(levels[:i], level) {
-			return refusal.Field(field, "is %s a second time", level)
+			return refusal.Field(field, "must be unique, got %s twice", level)
 		}
 	}
 	return nil

@@ -85,7 +85,7 @@ func TestPoolAdmin(t *testing.T) {
 	wrote("SetUpstreamEnabled again", enabled(false, 3))
 	_, err = pools.Extract(c, &controlplanev1.ExtractRequest{IdempotencyKey: "k", Upstream: "dc", Count: 1})
 	refused(t, "of what is switched off", err, codes.FailedPrecondition, "")
-	wrote("PublishConfig over a switch", publish(&controlplanev1.PublishConfigRequest{Yaml: poolDocument}, 4, "upstream dc stays disabled, as an operator switched it"), "pool.config revision=4")
+	wrote("PublishConfig over a switch", publish(&controlplanev1.PublishConfigRequest{Yaml: poolDocument}, 4, "upstream dc stays disabled because of an operator override"), "pool.config revision=4")
 	wrote("SetUpstreamEnabled back", enabled(true, 5), "pool.upstream enabled=true name=dc")
 	route := func(req *controlplanev1.SetRoutingRequest, revision uint64) error {
 		t.Helper()

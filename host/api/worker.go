@@ -92,7 +92,7 @@ func (s *WorkerControlPlane) AcknowledgeSnapshot(ctx context.Context, req *contr
 		return nil, err
 	}
 	if req.Version == 0 {
-		return nil, refusal.Field("version", "is 0: allowed are those of snapshots, from 1")
+		return nil, refusal.Field("version", "must be at least 1")
 	}
 	if err := checkChecksum("checksum", req.Checksum, false); err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (s *WorkerControlPlane) ReportRuntime(ctx context.Context, req *controlplan
 		return nil, err
 	}
 	if req.ReportSequence == 0 {
-		return nil, refusal.Field("report_sequence", "is 0: the first of a session is 1")
+		return nil, refusal.Field("report_sequence", "must be at least 1")
 	}
 	if err := checkMost("counters", len(req.Counters), s.Fleet.MaxCounters(), limits.RuntimeCounters); err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func (s *WorkerControlPlane) ReportRuntime(ctx context.Context, req *controlplan
 		}
 	}
 	if i, twice := repeated(req.Counters); twice {
-		return nil, refusal.Field(fmt.Sprintf("counters[%d].proxy_id", i), "is %s a second time", limits.Quote(req.Counters[i].ProxyId))
+		return nil, refusal.Field(fmt.Sprintf("counters[%d].proxy_id", i), "must be unique, got %s twice", limits.Quote(req.Counters[i].ProxyId))
 	}
 	if err := checkTime("observed_at", req.ObservedAt); err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (s *WorkerControlPlane) ReportOutcomes(stream controlplanev1.WorkerControlP
 			return err
 		}
 		if n == limits.OutcomeBatches {
-			return refusal.New(refusal.Exhausted, "the call has more than %d batches: send the others in another one; accepted is %d", limits.OutcomeBatches, resp.AcceptedSequence)
+			return refusal.New(refusal.Exhausted, "too many batches in one call (maximum %d); send the rest in a new call, after accepted sequence %d", limits.OutcomeBatches, resp.AcceptedSequence)
 		}
 		if first == nil {
 			first = b
@@ -194,13 +194,13 @@ func (s *WorkerControlPlane) checkBatch(first, b *controlplanev1.OutcomeBatch) e
 	}
 	switch {
 	case b.WorkerId != first.WorkerId:
-		return refusal.Field("worker_id", "is another than in the first batch of this call")
+		return refusal.Field("worker_id", "differs from the first batch of this call")
 	case b.SessionId != first.SessionId:
-		return refusal.Field("session_id", "is another than in the first batch of this call")
+		return refusal.Field("session_id", "differs from the first batch of this call")
 	case b.Sequence == 0:
-		return refusal.Field("sequence", "is 0: the first of a session is 1")
+		return refusal.Field("sequence", "must be at least 1")
 	case len(b.Outcomes) == 0:
-		return refusal.Field("outcomes", "is empty: allowed are 1 to %d items", s.Fleet.MaxOutcomes())
+		return refusal.Field("outcomes", "must have 1 to %d items, got 0", s.Fleet.MaxOutcomes())
 	}
 	if err := checkMost("outcomes", len(b.Outcomes), s.Fleet.MaxOutcomes(), limits.OutcomesPerBatch); err != nil {
 		return err
@@ -214,13 +214,13 @@ func (s *WorkerControlPlane) checkBatch(first, b *controlplanev1.OutcomeBatch) e
 			return refusal.Check(at("routing"), err)
 		}
 		if _, known := controlplanev1.Outcome_Stage_name[int32(o.Stage)]; !known || o.Stage == controlplanev1.Outcome_STAGE_UNSPECIFIED {
-			return refusal.Field(at("stage"), "is %d: allowed are DIAL, PROXY_HANDSHAKE, RESPONSE_HEADERS and TUNNEL", o.Stage)
+			return refusal.Field(at("stage"), "must be DIAL, PROXY_HANDSHAKE, RESPONSE_HEADERS or TUNNEL, got %d", o.Stage)
 		}
 		if _, known := controlplanev1.ErrorClass_name[int32(o.ErrorClass)]; !known {
-			return refusal.Field(at("error_class"), "is %d: it is not known to this host", o.ErrorClass)
+			return refusal.Field(at("error_class"), "has unknown value %d", o.ErrorClass)
 		}
 		if o.Status != 0 && (o.Status < 100 || o.Status > 599) {
-			return refusal.Field(at("status"), "is %d: allowed are 100 to 599, and 0 for none", o.Status)
+			return refusal.Field(at("status"), "must be between 100 and 599, or 0 for none, got %d", o.Status)
 		}
 		if err := limits.Text(o.TargetHost, limits.HostLen); err != nil {
 			return refusal.Check(at("target_host"), err)
@@ -262,9 +262,9 @@ func checkMost(field string, n, most, ever int) error {
 	case n <= most:
 		return nil
 	case n <= ever:
-		return &refusal.Error{Kind: refusal.Precondition, Field: field, Text: fmt.Sprintf("has %d items: this host takes at most %d; register again", n, most)}
+		return &refusal.Error{Kind: refusal.Precondition, Field: field, Text: fmt.Sprintf("has %d items but this host accepts at most %d; register again", n, most)}
 	}
-	return refusal.Field(field, "has %d items: allowed are at most %d", n, most)
+	return refusal.Field(field, "must have at most %d items, got %d", most, n)
 }
 
 func checkChecksum(field string, sum []byte, optional bool) error {
@@ -272,9 +272,9 @@ func checkChecksum(field string, sum []byte, optional bool) error {
 	case n == 32 || n == 0 && optional:
 		return nil
 	case optional:
-		return refusal.Field(field, "has %d bytes: allowed are 32, or none", n)
+		return refusal.Field(field, "must be 32 bytes or empty, got %d bytes", n)
 	default:
-		return refusal.Field(field, "has %d bytes: allowed are 32", n)
+		return refusal.Field(field, "must be 32 bytes, got %d", n)
 	}
 }
 

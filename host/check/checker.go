@@ -152,7 +152,7 @@ func (c *Checker) check(ctx context.Context, t Task) Report {
 		if err != nil {
 			r.Result = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 			if r.Detail == "" {
-				r.Detail = fmt.Sprintf("the check could not be made: %.256s", err)
+				r.Detail = fmt.Sprintf("cannot run the check: %.256s", err)
 			}
 		}
 		if r.Result == success || ctx.Err() != nil {
@@ -199,5 +199,5 @@ func (c *Checker) failed(ctx context.Context, op string, err error) {
 		return // on the way out
 	}
 	c.broker.metrics.failures.Inc()
-	c.broker.log.Error("a checker could not reach the store; it tries again", "op", op, "error", err)
+	c.broker.log.Error("checker cannot reach the store; retrying", "op", op, "error", err)
 }

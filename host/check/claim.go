@@ -106,7 +106,7 @@ func (b *Broker) Claim(ctx context.Context, c Claim) (tasks []Task, next time.Du
 		return nil, longSleep, err
 	}
 	if idle { // it counts as there all the same
-		return nil, longSleep, refusal.New(refusal.Unavailable, "there is nothing to check: no service has a probe in its policy, and no configuration of the pool is published; ask again later")
+		return nil, longSleep, refusal.New(refusal.Unavailable, "nothing to check: no service policy has a probe and no pool configuration is published; retry later")
 	}
 	for _, t := range tasks {
 		b.metrics.overdue.Observe(t.Overdue.Seconds())
@@ -399,7 +399,7 @@ func count(tx store.Tx, key string) error {
 func newToken() (string, error) {
 	var raw [16]byte
 	if _, err := rand.Read(raw[:]); err != nil {
-		return "", fmt.Errorf("draw a lease token: %w", err)
+		return "", fmt.Errorf("generate a lease token: %w", err)
 	}
 	return hex.EncodeToString(raw[:]), nil
 }

@@ -216,10 +216,10 @@ func (j *judging) alarm() string {
 	bad, all := j.count(failing), len(j.members)
 	switch {
 	case j.group.BrakedMs != 0:
-		return fmt.Sprintf("%d of %d fail, and began to within one round of checks: nobody leaves the snapshot while more than half fails", bad, all)
+		return fmt.Sprintf("%d of %d started failing within one check round: ejection is suspended while more than half are failing", bad, all)
 	case j.held():
 		n := j.count(isUnhealthy)
-		return fmt.Sprintf("%d of %d are unhealthy: %d of them stay in the snapshot while more than half is", n, all, n-j.count(isOut))
+		return fmt.Sprintf("%d of %d are unhealthy: %d of them stay in the snapshot because of the 50%% ejection limit", n, all, n-j.count(isOut))
 	}
 	return ""
 }

@@ -259,7 +259,7 @@ func (b *Broker) lookLanes(ctx context.Context, g group) (alarm, unit string, ta
 			failing += len(bad)
 			settled = settled || l.BrakedMs != 0 && 2*len(bad) <= int(l.Targets)
 			if l.BrakedMs != 0 {
-				alarm = fmt.Sprintf("%d of %d fail or did so just now, and began to within one round of checks: nobody is judged worse by one checker's word while more than half fails", len(bad), l.Targets)
+				alarm = fmt.Sprintf("%d of %d started failing within one check round and have not recovered: failures need confirmation while more than half are failing", len(bad), l.Targets)
 			}
 		}
 		if settled = settled || failing == 0; settled || fresh {
@@ -349,7 +349,7 @@ func (b *Broker) unprobed(ctx context.Context, alarms map[group]string) error {
 				return err
 			}
 			if how.Probe != "" && judges(live, how.Probe, how.level()) == 0 {
-				alarms[g] = fmt.Sprintf("no checker that is there can run probe %q at %s, so nothing of it is checked", how.Probe, levelWord(how.level()))
+				alarms[g] = fmt.Sprintf("no connected checker can run probe %q at %s; its checks are not running", how.Probe, levelWord(how.level()))
 			}
 		}
 		return nil

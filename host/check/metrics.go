@@ -25,16 +25,16 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 	}
 	m := &metrics{
-		observations: vec("dona_check_observations_total", "result", "Observations that this host took, by result."),
-		refused:      vec("dona_check_refused_total", "reason", "Observations that were refused, by reason."),
-		moves:        vec("dona_check_moves_total", "to", "Targets that this host's looks took out or brought back."),
-		expired:      counter("dona_check_leases_expired_total", "Tasks given away again because their lease ran out."),
-		failures:     counter("dona_check_failures_total", "Looks, claims and reports that the store made fail; they are tried again."),
-		scopes:       gauge("dona_check_scopes", "Services whose endpoints are checked, and levels of upstreams."),
-		alarms:       gauge("dona_check_alarms", "Services, and levels of upstreams, where who fails is kept, or whose probe nobody has."),
-		inFlight:     gauge("dona_check_inflight", "Checks that this host's checker is making."),
+		observations: vec("dona_check_observations_total", "result", "Observations accepted by this host, by result."),
+		refused:      vec("dona_check_refused_total", "reason", "Observations rejected, by reason."),
+		moves:        vec("dona_check_moves_total", "to", "Targets ejected or restored by this host."),
+		expired:      counter("dona_check_leases_expired_total", "Tasks reassigned after their lease expired."),
+		failures:     counter("dona_check_failures_total", "Reconciliations, claims and reports retried after a store error."),
+		scopes:       gauge("dona_check_scopes", "Services and upstream check levels being checked."),
+		alarms:       gauge("dona_check_alarms", "Services and upstream check levels with suspended ejection or an unavailable probe."),
+		inFlight:     gauge("dona_check_inflight", "Checks in flight on this host's checker."),
 		overdue: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "dona_check_overdue_seconds", Help: "How long after it was due a task was claimed.",
+			Name: "dona_check_overdue_seconds", Help: "Delay between a task becoming due and being claimed.",
 			Buckets: []float64{0.01, 0.1, 0.5, 1, 5, 10, 30, 60, 300},
 		}),
 	}

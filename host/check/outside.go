@@ -38,7 +38,7 @@ type Registration struct {
 // Refusals: Invalid, Exhausted.
 func (b *Broker) Register(ctx context.Context, r Registration) (window uint32, err error) {
 	if strings.HasPrefix(r.Checker, InsidePrefix) {
-		return 0, refusal.Field("checker_id", "begins with %s, as those of hosts' own checkers do: choose another", InsidePrefix)
+		return 0, refusal.Field("checker_id", "must not start with %s, which is reserved for built-in checkers", InsidePrefix)
 	}
 	window = min(r.Window, uint32(b.o.Window))
 	return window, b.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
@@ -53,7 +53,7 @@ func (b *Broker) Register(ctx context.Context, r Registration) (window uint32, e
 				return err
 			}
 			if len(all) >= limits.Checkers {
-				return refusal.New(refusal.Exhausted, "there are %d checkers: allowed are at most %d; those that are gone are forgotten after a while", len(all), limits.Checkers)
+				return refusal.New(refusal.Exhausted, "checker limit reached (%d registered, maximum %d); inactive checkers are removed automatically", len(all), limits.Checkers)
 			}
 		}
 		// It is there once it asks for tasks.
@@ -73,7 +73,7 @@ func heldKey(checker string) string   { return "check-held/" + checker }
 // that it holds leave room for, whatever stream it asks on.
 func (b *Broker) windowed(tx store.Tx, c *Claim, own *statev1.Checker, now int64) error {
 	if !own.Outside || own.InstanceId != c.Instance {
-		return notRegistered("this instance of the checker")
+		return notRegistered("this checker instance")
 	}
 	for i, level := range c.Levels {
 		if !slices.Contains(own.Levels, level) {
@@ -112,7 +112,7 @@ func (b *Broker) windowed(tx store.Tx, c *Claim, own *statev1.Checker, now int64
 }
 
 func notRegistered(what string) error {
-	return refusal.New(refusal.Precondition, "%s is not registered, or was forgotten: register again", what)
+	return refusal.New(refusal.Precondition, "%s is not registered or its registration expired; register again", what)
 }
 
 // checkedOutside reports whether a checker outside can make checks with a probe at a

@@ -178,8 +178,8 @@ func TestJudge(t *testing.T) {
 		{"the others left", scene(1, out(sick(failed(9, old, "c1")), old)), "u", false, "1 of 1"},
 		{"the others left, and the later one comes back", scene(1, out(sick(failed(9, old, "c1")), old), out(sick(failed(9, old-time.Second, "c1")), old), well()), "u- u +", false, "2 of 3 are unhealthy"},
 
-		{"all at once", scene(1, failed(3, 20*time.Second, "c1"), failed(3, 20*time.Second, "c1"), failed(1, time.Second, "c1")), "s s s", true, "3 of 3 fail"},
-		{"all but one at once", scene(1, failed(3, 20*time.Second, "c1"), failed(1, time.Second, "c1"), well()), "s s +", true, "2 of 3 fail"},
+		{"all at once", scene(1, failed(3, 20*time.Second, "c1"), failed(3, 20*time.Second, "c1"), failed(1, time.Second, "c1")), "s s s", true, "3 of 3 started failing"},
+		{"all but one at once", scene(1, failed(3, 20*time.Second, "c1"), failed(1, time.Second, "c1"), well()), "s s +", true, "2 of 3 started failing"},
 		{"exactly half at once", scene(1, failed(3, 20*time.Second, "c1"), well()), "u- +", false, ""},
 		{"who left in the same round comes back", scene(1, out(sick(failed(4, 30*time.Second, "c1")), 10*time.Second), failed(1, time.Second, "c1")), "u s", true, "2 of 2"},
 		{"who left before stays out", scene(1, out(sick(failed(99, old, "c1")), old), failed(1, time.Second, "c1"), failed(1, time.Second, "c1"), failed(1, time.Second, "c1"), well()), "u- s s s +", true, "4 of 5"},

@@ -29,7 +29,7 @@ func (b *Broker) Run(ctx context.Context) error {
 		}
 		if err := b.Look(ctx, all); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrClosed) {
 			b.metrics.failures.Inc()
-			b.log.Error("a look at the checks failed; the next one tries again", "error", err)
+			b.log.Error("health check reconciliation failed; retrying", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -92,11 +92,11 @@ func (b *Broker) judge(ctx context.Context) error {
 		}
 		alarm, tally, err := look(ctx, g)
 		if errors.Is(err, store.ErrDamaged) {
-			damage = errors.Join(damage, fmt.Errorf("judge %s: %w", g.member(), err))
+			damage = errors.Join(damage, fmt.Errorf("evaluate %s: %w", g.member(), err))
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("judge %s: %w", g.member(), err)
+			return fmt.Errorf("evaluate %s: %w", g.member(), err)
 		}
 		if alarm != "" {
 			alarms[g] = alarm
@@ -125,12 +125,12 @@ func (b *Broker) tell(alarms map[group]string) {
 	b.metrics.alarms.Set(float64(len(alarms)))
 	for g, alarm := range alarms {
 		if before[g] == "" {
-			b.log.Warn("targets that fail are kept", "plane", g.plane, "scope", g.scope, "alarm", alarm)
+			b.log.Warn("health check alarm raised", "plane", g.plane, "scope", g.scope, "alarm", alarm)
 		}
 	}
 	for g := range before {
 		if alarms[g] == "" {
-			b.log.Info("the alarm is over", "plane", g.plane, "scope", g.scope)
+			b.log.Info("health check alarm cleared", "plane", g.plane, "scope", g.scope)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (b *Broker) doubt(ctx context.Context, tallies map[string]map[string]Tally)
 			return err
 		}
 		if doubtful {
-			b.log.Warn("a checker fails nearly everything: its word alone counts for less", "checker", id)
+			b.log.Warn("checker reports nearly all targets as failing; its failures now need confirmation", "checker", id)
 		}
 	}
 	return nil
@@ -323,7 +323,7 @@ func (b *Broker) took(g group, was map[string]*statev1.Check, j Judgement) {
 			direction = "out"
 		}
 		b.metrics.moves.WithLabelValues(direction).Inc()
-		b.log.Info("a target moved", "plane", g.plane, "scope", g.scope, "target", m.ID, "to", direction,
+		b.log.Info("target ejected or restored", "plane", g.plane, "scope", g.scope, "target", m.ID, "to", direction,
 			"failures", m.Health.Failures, "seen", reason(c.GetSeen()))
 	}
 }

@@ -383,7 +383,7 @@ func (p *Pool) doubt(tx store.Tx, have *published, proxy *statev1.ProxyState) er
 		return err
 	}
 	after := health.Doubt(before)
-	after.Health.LastError = "a worker could not use it"
+	after.Health.LastError = "a worker reported connection failures"
 	if err := store.Save(tx, healthKey(proxy.Id), after.Health); err != nil {
 		return err
 	}

@@ -428,7 +428,7 @@ func TestBrake(t *testing.T) {
 			if n := c.states(); n[ownership.Unhealthy] != 0 || n[ownership.Available] != 5 {
 				t.Fatalf("within three intervals: %v", n)
 			}
-			if alarms := c.brokers[0].Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], "10 of 10 fail ") {
+			if alarms := c.brokers[0].Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], "10 of 10 started failing ") {
 				t.Errorf("alarms are %q", alarms)
 			}
 			resp, err := c.p.Availability(c.ctx)

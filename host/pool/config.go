@@ -21,7 +21,7 @@ import (
 )
 
 // errUnpublished is answered while there is no configuration: later there may be one.
-var errUnpublished = refusal.New(refusal.Unavailable, "no configuration of the egress plane is published yet: dona pool config publish does it")
+var errUnpublished = refusal.New(refusal.Unavailable, "no pool configuration is published yet; run dona pool config publish")
 
 // inForce is the configuration in force; errUnpublished when there is none. A document
 // is parsed once, also when an operator switches something of it: that of a long one
@@ -63,7 +63,7 @@ func (p *Pool) lookUp(tx store.ReadTx) (*published, error) {
 	}
 	if next.written == nil {
 		if next.written, err = poolconfig.Parse(documentName, state.Yaml); err != nil {
-			return nil, fmt.Errorf("pool: the published configuration does not parse any more: %w", err)
+			return nil, fmt.Errorf("pool: cannot parse the published configuration: %w", err)
 		}
 	}
 	next.config, next.times = switched(next.written, state), timesOf(next.written)
@@ -125,11 +125,11 @@ func switched(written *poolconfig.Config, state *statev1.PoolConfig) *poolconfig
 // the document is of another cluster; Unavailable when a plugin cannot judge its part.
 func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.PublishConfigRequest) (*controlplanev1.PublishConfigResponse, error) {
 	if n := len(req.Yaml); n == 0 || n > limits.PoolConfigLen {
-		return nil, refusal.Field("yaml", "has %d bytes: allowed are 1 to %d", n, limits.PoolConfigLen)
+		return nil, refusal.Field("yaml", "must be 1 to %d bytes, got %d", limits.PoolConfigLen, n)
 	}
 	next, err := poolconfig.Parse(documentName, req.Yaml)
 	if err != nil {
-		return nil, &refusal.Error{Kind: refusal.Invalid, Field: "yaml", Text: "does not hold: " + err.Error()}
+		return nil, &refusal.Error{Kind: refusal.Invalid, Field: "yaml", Text: "is invalid: " + err.Error()}
 	}
 	if err := p.judge(ctx, next); err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 			return err
 		}
 		if before != nil && before.written.Cluster.ID != next.Cluster.ID {
-			return refusal.New(refusal.Precondition, "yaml is of cluster %s, this one is %s: every worker would refuse its snapshots", limits.Brief(next.Cluster.ID), limits.Brief(before.written.Cluster.ID))
+			return refusal.New(refusal.Precondition, "yaml specifies cluster %s, but this cluster is %s; cluster.id cannot be changed", limits.Brief(next.Cluster.ID), limits.Brief(before.written.Cluster.ID))
 		}
 		state.Revision++
 		state.Yaml, state.PublishedMs = req.Yaml, tx.Now().UnixMilli()
@@ -176,13 +176,13 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 		return nil, err
 	}
 	_, err = p.InForce(ctx) // so that Environment has it from here on
-	p.report("read what was published", err)
+	p.report("read the published configuration", err)
 	return resp, nil
 }
 
 func expected(want, have uint64) error {
 	if want != 0 && want != have {
-		return refusal.New(refusal.Precondition, "expected_revision is %d, the current one is %d: look at what changed, then publish on top of that", want, have)
+		return refusal.New(refusal.Precondition, "expected_revision is %d but the current revision is %d; review the changes and publish again", want, have)
 	}
 	return nil
 }
@@ -196,14 +196,14 @@ func keepSwitches(state *statev1.PoolConfig, next *poolconfig.Config) (warnings 
 			delete(state.Upstreams, name)
 			continue
 		}
-		warnings = append(warnings, fmt.Sprintf("upstream %s stays %s, as an operator switched it", name, onOff(state.Upstreams[name])))
+		warnings = append(warnings, fmt.Sprintf("upstream %s stays %s because of an operator override", name, onOff(state.Upstreams[name])))
 	}
 	for _, name := range slices.Sorted(maps.Keys(state.Routings)) {
 		if _, ok := next.Routing(name); !ok || !refsExist(state.Routings[name], next) {
 			delete(state.Routings, name)
 			continue
 		}
-		warnings = append(warnings, fmt.Sprintf("routing %s stays as an operator set it", name))
+		warnings = append(warnings, fmt.Sprintf("routing %s keeps its operator override", name))
 	}
 	return warnings
 }
@@ -240,7 +240,7 @@ func judged(ctx context.Context, check PluginCheck, where, name string, config m
 	}
 	s, err := asStruct(config)
 	if err != nil {
-		return refusal.Field(where+"config", "is no JSON object: %v", err)
+		return refusal.Field(where+"config", "is not a JSON object: %v", err)
 	}
 	err = check(ctx, name, s)
 	if e, ok := err.(*refusal.Error); ok && e.Kind == refusal.Invalid { //nolint:errorlint // it is made anew, not looked into
@@ -278,7 +278,7 @@ func (p *Pool) SetUpstream(ctx context.Context, actor string, req *controlplanev
 	return p.change(ctx, func(state *statev1.PoolConfig, have *published) (*audit.Entry, error) {
 		u, ok := have.config.Upstream(req.Upstream)
 		if !ok {
-			return nil, refusal.New(refusal.NotFound, "there is no upstream %s in the published configuration", req.Upstream)
+			return nil, refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", req.Upstream)
 		}
 		if u.Enabled == req.Enabled {
 			return nil, nil
@@ -302,11 +302,11 @@ func (p *Pool) SetRouting(ctx context.Context, actor string, req *controlplanev1
 	}
 	return p.change(ctx, func(state *statev1.PoolConfig, have *published) (*audit.Entry, error) {
 		if _, ok := have.config.Routing(req.Routing); !ok {
-			return nil, refusal.New(refusal.NotFound, "there is no routing %s in the published configuration", req.Routing)
+			return nil, refusal.New(refusal.NotFound, "routing %s not found in the published configuration", req.Routing)
 		}
 		for i, u := range req.Upstreams {
 			if _, ok := have.config.Upstream(u.Name); !ok {
-				return nil, refusal.Field(fmt.Sprintf("upstreams[%d].name", i), "is %s: there is no such upstream", limits.Quote(u.Name))
+				return nil, refusal.Field(fmt.Sprintf("upstreams[%d].name", i), "refers to unknown upstream %s", limits.Quote(u.Name))
 			}
 		}
 		next := &statev1.RoutingSwitch{}
@@ -359,7 +359,7 @@ func (p *Pool) checkRouting(ctx context.Context, req *controlplanev1.SetRoutingR
 		return err
 	}
 	if n := len(req.Upstreams); n > poolconfig.MaxRefs {
-		return refusal.Field("upstreams", "has %d items: allowed are at most %d", n, poolconfig.MaxRefs)
+		return refusal.Field("upstreams", "must have at most %d items, got %d", poolconfig.MaxRefs, n)
 	}
 	seen := map[string]bool{}
 	for i, u := range req.Upstreams {
@@ -368,17 +368,17 @@ func (p *Pool) checkRouting(ctx context.Context, req *controlplanev1.SetRoutingR
 		case err != nil:
 			return err
 		case seen[u.Name]:
-			return refusal.Field(at+".name", "is %s a second time", limits.Quote(u.Name))
+			return refusal.Field(at+".name", "must be unique, got %s twice", limits.Quote(u.Name))
 		case u.Weight == 0 || u.Weight > poolconfig.MaxWeight:
-			return refusal.Field(at+".weight", "is %d: allowed are 1 to %d", u.Weight, poolconfig.MaxWeight)
+			return refusal.Field(at+".weight", "must be between 1 and %d, got %d", poolconfig.MaxWeight, u.Weight)
 		case u.Priority > poolconfig.MaxPriority:
-			return refusal.Field(at+".priority", "is %d: allowed are 0 to %d", u.Priority, poolconfig.MaxPriority)
+			return refusal.Field(at+".priority", "must be between 0 and %d, got %d", poolconfig.MaxPriority, u.Priority)
 		}
 		seen[u.Name] = true
 	}
 	if req.Strategy == "" {
 		if req.StrategyConfig != nil {
-			return refusal.Field("strategy_config", "is set and strategy is not: say which strategy it is for")
+			return refusal.Field("strategy_config", "requires strategy to be set")
 		}
 		return nil
 	}
@@ -386,7 +386,7 @@ func (p *Pool) checkRouting(ctx context.Context, req *controlplanev1.SetRoutingR
 		return err
 	}
 	if n := proto.Size(req.StrategyConfig); n > limits.PluginConfigLen {
-		return refusal.Field("strategy_config", "has %d bytes: allowed are at most %d", n, limits.PluginConfigLen)
+		return refusal.Field("strategy_config", "must be at most %d bytes, got %d", limits.PluginConfigLen, n)
 	}
 	if p.o.Strategy == nil {
 		return nil

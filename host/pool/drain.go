@@ -29,7 +29,7 @@ func (p *Pool) BeginDrain(ctx context.Context, actor string, req *controlplanev1
 		case err != nil:
 			return err
 		case proxy == nil:
-			return refusal.New(refusal.NotFound, "there is no proxy %s", req.ProxyId)
+			return refusal.New(refusal.NotFound, "proxy %s not found", req.ProxyId)
 		case proxy.Owner == "" && proxy.Drained != controlplanev1.DrainTicket_STATE_UNSPECIFIED && proxy.DrainedEpoch == proxy.AssignmentEpoch:
 			ticket = &controlplanev1.DrainTicket{ProxyId: proxy.Id, WorkerId: proxy.DrainedWorker, AssignmentEpoch: proxy.DrainedEpoch, State: proxy.Drained, BarrierVersion: proxy.DrainedBarrier}
 			return nil

@@ -49,7 +49,7 @@ func (p *Pool) extract(ctx context.Context, actor string, req *controlplanev1.Ex
 	x := &extraction{Pool: p, actor: actor, req: req, key: key[:], digest: digest[:], id: drawn()}
 	err = p.o.Store.Update(ctx, store.Hard, x.run)
 	if x.short > 0 && (err == nil || refusal.Is(err, refusal.Exhausted)) {
-		p.report("take proxies from workers for extraction", p.o.Store.Update(ctx, store.Soft, x.takeMore))
+		p.report("drain proxies for extraction", p.o.Store.Update(ctx, store.Soft, x.takeMore))
 		p.wake()
 	}
 	if err != nil {
@@ -77,7 +77,7 @@ func checkExtract(req *controlplanev1.ExtractRequest) error {
 		return refusal.Check("idempotency_key", err)
 	}
 	if (req.Upstream == "") == (req.Routing == "") {
-		return refusal.Field("upstream", "and routing: exactly one of them has to be set")
+		return refusal.Field("upstream", "or routing is required, but not both")
 	}
 	if err := refusal.Check("upstream", limits.OptionalName(req.Upstream)); err != nil {
 		return err
@@ -86,16 +86,16 @@ func checkExtract(req *controlplanev1.ExtractRequest) error {
 		return err
 	}
 	if req.Count == 0 || req.Count > limits.ExtractedAtOnce {
-		return refusal.Field("count", "is %d: allowed are 1 to %d", req.Count, limits.ExtractedAtOnce)
+		return refusal.Field("count", "must be between 1 and %d, got %d", limits.ExtractedAtOnce, req.Count)
 	}
 	if _, known := controlplanev1.Proxy_Protocol_name[int32(req.Protocol)]; !known {
-		return refusal.Field("protocol", "is %d: allowed are HTTP, HTTPS and SOCKS5, or none for any", req.Protocol)
+		return refusal.Field("protocol", "must be HTTP, HTTPS, SOCKS5 or unset, got %d", req.Protocol)
 	}
 	if d := req.MinRemaining; d != nil && (!d.IsValid() || d.AsDuration() < 0 || d.AsDuration() > poolconfig.Most) {
-		return refusal.Field("min_remaining", "is %s: allowed are 0 to %s", d.AsDuration(), poolconfig.Most)
+		return refusal.Field("min_remaining", "must be between 0 and %s, got %s", poolconfig.Most, d.AsDuration())
 	}
 	if n := len(req.Labels); n > limits.Labels {
-		return refusal.Field("labels", "has %d items: allowed are at most %d", n, limits.Labels)
+		return refusal.Field("labels", "must have at most %d items, got %d", limits.Labels, n)
 	}
 	for _, k := range slices.Sorted(maps.Keys(req.Labels)) {
 		if err := refusal.Check("labels", limits.Label(k, req.Labels[k])); err != nil {
@@ -112,7 +112,7 @@ func CheckIdempotencyKey(key string) error {
 		ok = key[i] > ' ' && key[i] < 0x7f || key[i] == ' '
 	}
 	if !ok {
-		return fmt.Errorf("is %s: allowed are 1 to %d printable ASCII characters", limits.QuoteOrEmpty(key), limits.IdempotencyKeyLen)
+		return fmt.Errorf("must be 1 to %d printable ASCII characters, got %s", limits.IdempotencyKeyLen, limits.QuoteOrEmpty(key))
 	}
 	return nil
 }
@@ -142,11 +142,11 @@ func (x *extraction) run(tx store.Tx) error {
 	switch {
 	case len(out.Proxies) > 0:
 	case len(x.searched) == 0:
-		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no upstream that this could be from has these labels"}
+		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no eligible upstream has these labels"}
 	case x.locked > 0:
-		return refusal.New(refusal.Unavailable, "this host does not have the credentials of the proxies that are free: another host may; its log says why")
+		return refusal.New(refusal.Unavailable, "this host lacks the credentials for the free proxies; check its log or try another host")
 	default:
-		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no proxy is free that is available and lasts long enough: some are taken from workers, try again"}
+		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again"}
 	}
 	x.answer = out
 	return x.save(tx, out)
@@ -168,7 +168,7 @@ func (x *extraction) replay(tx store.Tx) (done bool, err error) {
 		return false, nil
 	}
 	if string(before.Request) != string(x.digest) {
-		return false, refusal.New(refusal.AlreadyExists, "idempotency_key was sent before with another request: a retry must repeat it exactly, and a new request needs a new key")
+		return false, refusal.New(refusal.AlreadyExists, "idempotency_key was already used for a different request; repeat that request exactly or use a new key")
 	}
 	x.answer, x.replayed = before, true
 	return true, nil
@@ -184,9 +184,9 @@ func (x *extraction) sources(have *published) ([]*poolconfig.Upstream, error) {
 		r, ok := have.config.Routing(x.req.Routing)
 		switch {
 		case !ok:
-			return nil, refusal.New(refusal.NotFound, "there is no routing %s in the published configuration", x.req.Routing)
+			return nil, refusal.New(refusal.NotFound, "routing %s not found in the published configuration", x.req.Routing)
 		case !r.Enabled:
-			return nil, refusal.New(refusal.Precondition, "routing %s is switched off", x.req.Routing)
+			return nil, refusal.New(refusal.Precondition, "routing %s is disabled", x.req.Routing)
 		}
 		refs := slices.Clone(r.Upstreams)
 		slices.SortStableFunc(refs, func(a, b poolconfig.Ref) int {
@@ -200,14 +200,14 @@ func (x *extraction) sources(have *published) ([]*poolconfig.Upstream, error) {
 	for _, name := range names {
 		u, ok := have.config.Upstream(name)
 		if !ok {
-			return nil, refusal.New(refusal.NotFound, "there is no upstream %s in the published configuration", name)
+			return nil, refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", name)
 		}
 		if u.Enabled {
 			out = append(out, u)
 		}
 	}
 	if len(out) == 0 {
-		return nil, refusal.New(refusal.Precondition, "every upstream that this could be from is switched off")
+		return nil, refusal.New(refusal.Precondition, "all eligible upstreams are disabled")
 	}
 	return out, nil
 }
@@ -302,7 +302,7 @@ func (p *Pool) Extraction(ctx context.Context, actor, id string) (*controlplanev
 	if err := p.o.Store.View(ctx, func(tx store.ReadTx) error {
 		version, err := store.Load(tx, extractionKey(id), x)
 		if err == nil && (version == 0 || x.Actor != actor) {
-			err = refusal.New(refusal.NotFound, "this caller has no extraction %s, or it is older than %s", id, keepAnswers)
+			err = refusal.New(refusal.NotFound, "extraction %s not found for this caller, or older than %s", id, keepAnswers)
 		}
 		return err
 	}); err != nil {
@@ -333,7 +333,7 @@ func (p *Pool) answer(ctx context.Context, x *statev1.Extraction, replayed bool)
 			m.CredentialVersion = newest[m.SecretRef]
 			c, ok := p.credential(m.SecretRef, m.CredentialVersion)
 			if !ok {
-				return nil, refusal.New(refusal.Unavailable, "this host does not have the credentials of these proxies yet: send the same request again")
+				return nil, refusal.New(refusal.Unavailable, "this host does not have the credentials for these proxies yet; retry the same request")
 			}
 			out.Credential = &controlplanev1.Credential{SecretRef: m.SecretRef, CredentialVersion: m.CredentialVersion, Username: c.Username(), Password: c.Password()}
 		}

@@ -284,7 +284,7 @@ func TestImportCutOff(t *testing.T) {
 			}
 			req := &controlplanev1.ImportProxiesRequest{Upstream: "dc", List: largeList(4000)}
 			resp, err := w.p.Import(w.ctx, operator, req)
-			if err == nil || !strings.Contains(err.Error(), "of the 4000 proxies of the list are imported; import the same list again") {
+			if err == nil || !strings.Contains(err.Error(), "of 4000 proxies; import the same list again") {
 				t.Fatalf("cut off: %v", err)
 			}
 			var as *refusal.Error

@@ -56,7 +56,7 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 		return nil, err
 	}
 	if n := len(req.List); n == 0 || n > limits.ProxyListLen {
-		return nil, refusal.Field("list", "has %d bytes: allowed are 1 to %d", n, limits.ProxyListLen)
+		return nil, refusal.Field("list", "must be 1 to %d bytes, got %d", limits.ProxyListLen, n)
 	}
 	ttl, err := duration("ttl", req.Ttl.AsDuration(), req.Ttl != nil, req.Ttl.IsValid())
 	if err != nil {
@@ -70,10 +70,10 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 		}
 		var ok bool
 		if u, ok = have.config.Upstream(req.Upstream); !ok {
-			return refusal.New(refusal.NotFound, "there is no upstream %s in the published configuration", req.Upstream)
+			return refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", req.Upstream)
 		}
 		if margin := have.times.SafetyMargin; ttl != 0 && ttl <= margin {
-			return refusal.Field("ttl", "is %s, during which none of them is used: allowed is more than allocation.safetyMargin, %s", ttl, margin)
+			return refusal.Field("ttl", "must exceed allocation.safetyMargin (%s), got %s", margin, ttl)
 		}
 		return nil
 	}); err != nil {
@@ -86,7 +86,7 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 		}
 	}
 	if len(entries) > limits.ProxiesPerUpstream {
-		return nil, refusal.New(refusal.Exhausted, "list has %d proxies: an upstream has at most %d", len(entries), limits.ProxiesPerUpstream)
+		return nil, refusal.New(refusal.Exhausted, "list has %d proxies; the maximum per upstream is %d", len(entries), limits.ProxiesPerUpstream)
 	}
 	listed := make([]Listed, len(entries))
 	for i, e := range entries {
@@ -115,7 +115,7 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 		}})
 	})
 	if n := resp.Added + resp.Refreshed; err != nil && n > 0 {
-		err = halfDone(err, fmt.Sprintf("%d of the %d proxies of the list are imported; import the same list again for the others", n, len(listed)))
+		err = halfDone(err, fmt.Sprintf("imported %d of %d proxies; import the same list again to add the rest", n, len(listed)))
 	}
 	return resp, err
 }
@@ -157,14 +157,14 @@ func tooMany(upstream string, n int) error {
 	if n <= limits.ProxiesPerUpstream {
 		return nil
 	}
-	return refusal.New(refusal.Exhausted, "upstream %s would have %d proxies: allowed are at most %d; those that have expired are forgotten after a while", upstream, n, limits.ProxiesPerUpstream)
+	return refusal.New(refusal.Exhausted, "upstream %s would have %d proxies (maximum %d); expired proxies are removed automatically", upstream, n, limits.ProxiesPerUpstream)
 }
 
 // duration reads an optional duration between the bounds of the configuration; 0 when
 // it is not given.
 func duration(field string, d time.Duration, given, valid bool) (time.Duration, error) {
 	if given && (!valid || d < poolconfig.Least || d > poolconfig.Most) {
-		return 0, refusal.Field(field, "is %s: allowed are %s to %s, or none", d, poolconfig.Least, poolconfig.Most)
+		return 0, refusal.Field(field, "must be between %s and %s or unset, got %s", poolconfig.Least, poolconfig.Most, d)
 	}
 	return d, nil
 }
@@ -204,7 +204,7 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 	}
 	u, ok := have.config.Upstream(upstream)
 	if !ok {
-		return 0, 0, refusal.New(refusal.NotFound, "there is no upstream %s in the published configuration", upstream)
+		return 0, 0, refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", upstream)
 	}
 	if ttl == 0 {
 		ttl = u.TTL

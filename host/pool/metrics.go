@@ -59,15 +59,15 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
 	}
 	m := &metrics{
-		extractions: vec("dona_pool_extractions_total", "result", "Extractions that this host answered, by result."),
-		refused:     vec("dona_pool_reports_refused_total", "reason", "Runtime reports and batches of outcomes that were refused, by reason."),
+		extractions: vec("dona_pool_extractions_total", "result", "Extraction requests handled by this host, by result."),
+		refused:     vec("dona_pool_reports_refused_total", "reason", "Runtime reports and outcome batches rejected, by reason."),
 		bytes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "dona_pool_snapshot_bytes", Help: "Sizes of what workers were sent, by form.", Buckets: prometheus.ExponentialBuckets(1<<10, 4, 8),
+			Name: "dona_pool_snapshot_bytes", Help: "Size of snapshots sent to workers, by form.", Buckets: prometheus.ExponentialBuckets(1<<10, 4, 8),
 		}, []string{"form"}),
-		workers: prometheus.NewDesc("dona_pool_workers", "Workers in the whole store, by state.", []string{"state"}, nil),
+		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state.", []string{"state"}, nil),
 		proxies: prometheus.NewDesc("dona_pool_proxies", "Proxies of the configured upstreams, by state.", []string{"upstream", "state"}, nil),
-		drains:  prometheus.NewDesc("dona_pool_drains", "Drains under way, by stage.", []string{"stage"}, nil),
-		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest snapshot that a live worker has acknowledged last.", nil, nil),
+		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress, by stage.", []string{"stage"}, nil),
+		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest current snapshot acknowledged by a live worker.", nil, nil),
 	}
 	for _, result := range []string{extractedAll, extractedSome, extractedAgain, extractedNone, extractedRefused, extractedFailed} {
 		m.extractions.WithLabelValues(result)
@@ -209,7 +209,7 @@ func (p *Pool) counting(ctx context.Context) {
 	tick := time.NewTicker(countEvery)
 	defer tick.Stop()
 	for {
-		p.report("count for the metrics", p.count(ctx))
+		p.report("collect pool metrics", p.count(ctx))
 		select {
 		case <-ctx.Done():
 			return

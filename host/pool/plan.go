@@ -43,7 +43,7 @@ func (p *Pool) plan(ctx context.Context) {
 	process := drawn()
 	for {
 		again, err := p.planAll(ctx, process)
-		p.report("plan the routings", err)
+		p.report("compile routing plans", err)
 		timer := time.NewTimer(again)
 		open := true
 		select {

@@ -144,7 +144,7 @@ func (p *Pool) Run(ctx context.Context) error {
 			return nil
 		case <-sweep.C:
 			share = false
-			p.report("end what is over", p.Sweep(ctx))
+			p.report("clean up expired records", p.Sweep(ctx))
 		case <-allocate.C:
 		case <-p.poke:
 		case _, open := <-notice:
@@ -156,7 +156,7 @@ func (p *Pool) Run(ctx context.Context) error {
 			continue
 		}
 		began := time.Now()
-		p.report("share proxies out", p.Allocate(ctx))
+		p.report("assign proxies", p.Allocate(ctx))
 		// A look reads every proxy, and any change of one is a notice: so that looks take
 		// a twentieth of the time, whatever their number.
 		select {
@@ -169,7 +169,7 @@ func (p *Pool) Run(ctx context.Context) error {
 
 func (p *Pool) report(what string, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		p.log.Warn("cannot "+what+"; it is tried again", "error", err)
+		p.log.Warn("cannot "+what+"; retrying", "error", err)
 	}
 }
 

@@ -113,14 +113,14 @@ func checkList(req *controlplanev1.ListProxiesRequest) (state controlplanev1.Pro
 		return 0, err
 	}
 	if req.PageSize > limits.ProxyPage {
-		return 0, refusal.Field("page_size", "is %d: allowed are 1 to %d, and 0 for 100", req.PageSize, limits.ProxyPage)
+		return 0, refusal.Field("page_size", "must be between 1 and %d, or 0 for the default of 100, got %d", limits.ProxyPage, req.PageSize)
 	}
 	if req.State == "" {
 		return 0, nil
 	}
 	n, ok := controlplanev1.ProxyStatus_State_value["STATE_"+strings.ToUpper(req.State)]
 	if !ok || n == 0 {
-		return 0, refusal.Field("state", "is %s: allowed are NEW, AVAILABLE, SUSPECT, UNHEALTHY, EXTRACTED and EXPIRED", limits.Quote(req.State))
+		return 0, refusal.Field("state", "must be NEW, AVAILABLE, SUSPECT, UNHEALTHY, EXTRACTED or EXPIRED, got %s", limits.Quote(req.State))
 	}
 	return controlplanev1.ProxyStatus_State(n), nil
 }
@@ -140,7 +140,7 @@ func readPlace(token string) (a pagePlace, err error) {
 	if token == "" {
 		return a, nil
 	}
-	refuse := refusal.Field("page_token", "is not one that this call gave out: begin without one")
+	refuse := refusal.Field("page_token", "is invalid; omit it to start from the first page")
 	raw, err := base64.RawURLEncoding.DecodeString(token)
 	parts := strings.Split(string(raw), "/")
 	if err != nil || len(parts) != 3 || limits.Name(parts[0]) != nil || limits.ID(parts[2]) != nil {

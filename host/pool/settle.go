@@ -41,7 +41,7 @@ func (p *Pool) Settle(ctx context.Context, refs []string, decide func(ref string
 	numbers, risen := make(map[string]uint32, len(refs)), map[string]bool{}
 	defer func() {
 		if len(risen) > 0 {
-			p.report("check proxies with new credentials at once", p.checkAgain(ctx, risen))
+			p.report("schedule checks for rotated credentials", p.checkAgain(ctx, risen))
 		}
 	}()
 	for some := range slices.Chunk(refs, batch) {

@@ -59,7 +59,7 @@ func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 	state := new(statev1.PoolConfig)
 	if v.read(configKey, state) && state.Yaml != "" {
 		if have, err := poolconfig.Parse(documentName, state.Yaml); err != nil {
-			v.problem("record %s: the published configuration does not parse any more: %v", configKey, err)
+			v.problem("record %s: cannot parse the published configuration: %v", configKey, err)
 		} else {
 			for _, r := range have.Routings {
 				v.read(planKey(r.Name), new(statev1.PlanState))
@@ -78,7 +78,7 @@ func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 			continue
 		}
 		if !v.read(answerKey(x.Key), new(statev1.ExtractionKey)) {
-			v.problem("extraction %s is not found by its idempotency key any more", x.Id)
+			v.problem("extraction %s cannot be found by its idempotency key", x.Id)
 		}
 	}
 	return v.records, v.problems, v.err
@@ -129,29 +129,29 @@ func (v *verifier) read(key string, m proto.Message) bool {
 // proxy judges one proxy.
 func (v *verifier) proxy(id, upstream string, p *statev1.ProxyState) {
 	if p.Id != id || p.Upstream != upstream {
-		v.problem("record %s is of proxy %s of upstream %s", proxyKey(id), p.Id, p.Upstream)
+		v.problem("record %s contains proxy %s of upstream %s", proxyKey(id), p.Id, p.Upstream)
 		return
 	}
 	switch {
 	case p.Owner != "" && p.Holder != "":
 		v.problem("proxy %s is owned by %s, and may still be used by %s", id, p.Owner, p.Holder)
 	case p.State == ownership.Extracted && (p.Owner != "" || p.Holder != ""):
-		v.problem("proxy %s is extracted, and worker %s has it too", id, p.Owner+p.Holder)
+		v.problem("proxy %s is extracted but still assigned to worker %s", id, p.Owner+p.Holder)
 	case p.State == ownership.Extracted && p.ExtractionId == "":
-		v.problem("proxy %s is extracted by nobody", id)
+		v.problem("proxy %s is extracted but has no recorded recipient", id)
 	case p.State == ownership.Expired && p.Owner != "":
 		v.problem("proxy %s has expired and is still owned by %s", id, p.Owner)
 	}
 	for _, worker := range []string{p.Owner, p.Holder} {
 		if worker != "" && !v.known(worker) {
-			v.problem("proxy %s is with worker %s, of whom nothing is known", id, worker)
+			v.problem("proxy %s is assigned to unknown worker %s", id, worker)
 		}
 	}
 	at := places(p)
 	for _, index := range slices.Sorted(maps.Keys(at)) {
 		// One that has ended and was still used when it was looked at is looked at again later.
 		if later := index == dueIndex && p.State == ownership.Expired; !v.has(index, id, at[index], later) {
-			v.problem("proxy %s is missing in index %s, at %d", id, index, at[index])
+			v.problem("proxy %s is missing from index %s at score %d", id, index, at[index])
 		}
 	}
 }
@@ -198,11 +198,11 @@ func (v *verifier) worker(id string, epoch uint64) {
 	}
 	for _, t := range drains.Tickets {
 		if t.OwnershipEpoch > epoch {
-			v.problem("the drain of proxy %s from worker %s has ownership epoch %d, newer than the newest, %d", t.ProxyId, id, t.OwnershipEpoch, epoch)
+			v.problem("the drain of proxy %s from worker %s has ownership epoch %d, above the current epoch %d", t.ProxyId, id, t.OwnershipEpoch, epoch)
 		}
 		p := new(statev1.ProxyState)
 		if v.read(proxyKey(t.ProxyId), p) && p.AssignmentEpoch < t.AssignmentEpoch {
-			v.problem("the drain of proxy %s from worker %s is of assignment %d, and it had %d", t.ProxyId, id, t.AssignmentEpoch, p.AssignmentEpoch)
+			v.problem("the drain of proxy %s from worker %s has assignment epoch %d, above the proxy's epoch %d", t.ProxyId, id, t.AssignmentEpoch, p.AssignmentEpoch)
 		}
 	}
 }

@@ -57,24 +57,24 @@ func TestVerify(t *testing.T) {
 	}{
 		{"a sound one", "", func(store.Tx, []string) error { return nil }},
 		{"a record that is none", "does not parse as state.v1.ProxyState", func(tx store.Tx, ids []string) error { return tx.Put("pool/proxy/"+ids[0], []byte("nothing")) }},
-		{"a configuration that is none", "record pool/config: the published configuration does not parse any more", func(tx store.Tx, _ []string) error {
+		{"a configuration that is none", "record pool/config: cannot parse the published configuration", func(tx store.Tx, _ []string) error {
 			return store.Save(tx, "pool/config", &statev1.PoolConfig{Revision: 1, Yaml: "cluster: 1"})
 		}},
-		{"another's record", "is of proxy", edit(func(p *statev1.ProxyState) { p.Id = "other" })},
+		{"another's record", "contains proxy", edit(func(p *statev1.ProxyState) { p.Id = "other" })},
 		{"owner and holder", "is owned by w1, and may still be used by w1", edit(func(p *statev1.ProxyState) { p.Holder = p.Owner })},
-		{"extracted and owned", "is extracted, and worker w1 has it too", edit(func(p *statev1.ProxyState) { p.State = ownership.Extracted })},
-		{"extracted by nobody", "is extracted by nobody", edit(func(p *statev1.ProxyState) { p.State, p.Owner = ownership.Extracted, "" })},
+		{"extracted and owned", "is extracted but still assigned to worker w1", edit(func(p *statev1.ProxyState) { p.State = ownership.Extracted })},
+		{"extracted by nobody", "is extracted but has no recorded recipient", edit(func(p *statev1.ProxyState) { p.State, p.Owner = ownership.Extracted, "" })},
 		{"expired and owned", "has expired and is still owned by w1", edit(func(p *statev1.ProxyState) { p.State = ownership.Expired })},
-		{"an unknown owner", "is with worker w9, of whom nothing is known", edit(func(p *statev1.ProxyState) { p.Owner = "w9" })},
-		{"a lost place", "is missing in index pool/owned/w1", func(tx store.Tx, ids []string) error { return tx.IndexDelete("pool/owned/w1", ids[0]) }},
-		{"another end", "is missing in index pool/proxies/dc", edit(func(p *statev1.ProxyState) { p.ExpiresMs++ })},
-		{"an epoch that went back", "newer than the newest, 1", func(tx store.Tx, _ []string) error {
+		{"an unknown owner", "is assigned to unknown worker w9", edit(func(p *statev1.ProxyState) { p.Owner = "w9" })},
+		{"a lost place", "is missing from index pool/owned/w1", func(tx store.Tx, ids []string) error { return tx.IndexDelete("pool/owned/w1", ids[0]) }},
+		{"another end", "is missing from index pool/proxies/dc", edit(func(p *statev1.ProxyState) { p.ExpiresMs++ })},
+		{"an epoch that went back", "above the current epoch 1", func(tx store.Tx, _ []string) error {
 			return store.Save(tx, "pool/epoch", &statev1.PoolEpoch{OwnershipEpoch: 1})
 		}},
-		{"an older assignment", "is of assignment 1, and it had 0", func(tx store.Tx, ids []string) error {
+		{"an older assignment", "has assignment epoch 1, above the proxy's epoch 0", func(tx store.Tx, ids []string) error {
 			return edit(func(p *statev1.ProxyState) { p.AssignmentEpoch = 0 })(tx, ids[1:])
 		}},
-		{"a lost key", "is not found by its idempotency key", func(tx store.Tx, _ []string) error {
+		{"a lost key", "cannot be found by its idempotency key", func(tx store.Tx, _ []string) error {
 			entries, err := tx.Scan("pool/extractions", 0, store.MaxScore, 0)
 			if err != nil {
 				return err

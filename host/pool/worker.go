@@ -39,7 +39,7 @@ func drawn() string {
 // or protocol, Unavailable before anything is published, Exhausted.
 func (p *Pool) Register(ctx context.Context, req *controlplanev1.RegisterWorkerRequest) (*controlplanev1.RegisterWorkerResponse, error) {
 	if req.SupportedProtocolVersion != Protocol {
-		return nil, refusal.New(refusal.Precondition, "supported_protocol_version is %d, this host speaks %d", req.SupportedProtocolVersion, Protocol)
+		return nil, refusal.New(refusal.Precondition, "supported_protocol_version is %d, but this host uses %d", req.SupportedProtocolVersion, Protocol)
 	}
 	session := drawn()
 	resp := &controlplanev1.RegisterWorkerResponse{
@@ -64,7 +64,7 @@ func (p *Pool) Register(ctx context.Context, req *controlplanev1.RegisterWorkerR
 				return err
 			}
 			if len(all) >= limits.Workers {
-				return refusal.New(refusal.Exhausted, "there are %d workers: allowed are at most %d; those that are gone are forgotten after a while", len(all), limits.Workers)
+				return refusal.New(refusal.Exhausted, "worker limit reached (%d registered, maximum %d); inactive workers are removed automatically", len(all), limits.Workers)
 			}
 			if err := tx.IndexPut(workersIndex, req.WorkerId, 0); err != nil {
 				return err
@@ -141,7 +141,7 @@ func (p *Pool) Acknowledge(ctx context.Context, req *controlplanev1.AcknowledgeS
 		return store.Save(tx, issuedKey(c.id), c.sent)
 	})
 	if err == nil && !req.Accepted {
-		p.log.Warn("a worker refused its snapshot", "worker", req.WorkerId, "version", req.Version, "reason", req.Reason)
+		p.log.Warn("worker rejected its snapshot", "worker", req.WorkerId, "version", req.Version, "reason", req.Reason)
 	}
 	if err == nil && first {
 		p.wake()
@@ -150,7 +150,7 @@ func (p *Pool) Acknowledge(ctx context.Context, req *controlplanev1.AcknowledgeS
 }
 
 // errHard ends a soft transaction that finds that it has to be a hard one.
-var errHard = errors.New("pool: this has to be durable")
+var errHard = errors.New("pool: durable write required")
 
 // ReportRuntime takes the place of what a worker reported before, and renews its
 // session. Drained proxies that the report shows to be unused are released in the same
@@ -177,7 +177,7 @@ func (p *Pool) ReportRuntime(ctx context.Context, actor string, req *controlplan
 	for len(resp.ReleasedProxyIds) >= batch {
 		more, err := p.releaseMore(ctx, actor, req, resp)
 		if err != nil || !more {
-			p.report("release more of what a worker does not use", err)
+			p.report("release the remaining drained proxies", err)
 			break
 		}
 	}
@@ -393,19 +393,19 @@ func (p *Pool) AcknowledgeDrain(ctx context.Context, actor string, req *controlp
 			if proxy != nil && proxy.DrainedWorker == req.WorkerId && proxy.DrainedEpoch == req.AssignmentEpoch {
 				return nil // done before
 			}
-			return refusal.New(refusal.NotFound, "this worker has no drain of that proxy and assignment_epoch")
+			return refusal.New(refusal.NotFound, "no drain found for this worker, proxy and assignment_epoch")
 		}
 		switch {
 		case ownership.StateOf(t) != ownership.Bound || t.SessionId != req.SessionId:
-			return refusal.New(refusal.Precondition, "the drain is bound to no snapshot of this session yet: acknowledge the next one first")
+			return refusal.New(refusal.Precondition, "the drain is not bound to a snapshot of this session yet; acknowledge the next snapshot first")
 		case !ownership.Passed(t, c.sent):
-			return refusal.New(refusal.Precondition, "this session has not acknowledged snapshot %d, which lacks the proxy, or a later one", t.Barrier.Version)
+			return refusal.New(refusal.Precondition, "this session must first acknowledge snapshot %d, which removes the proxy, or a later one", t.Barrier.Version)
 		case req.SnapshotVersion < t.Barrier.Version || req.SnapshotVersion > c.sent.GetAccepted().GetVersion():
-			return refusal.New(refusal.Precondition, "snapshot_version is %d: allowed are %d, which lacks the proxy, to %d, acknowledged last", req.SnapshotVersion, t.Barrier.Version, c.sent.Accepted.Version)
+			return refusal.New(refusal.Precondition, "snapshot_version must be between %d (proxy removed) and %d (last acknowledged), got %d", t.Barrier.Version, c.sent.Accepted.Version, req.SnapshotVersion)
 		}
 		fresh := tx.Now().UnixMilli() < c.runtime.AcceptedMs+have.times.ReportTTL.Milliseconds()
 		if n := ownership.InUse(c.runtime, req.ProxyId); fresh && n > 0 {
-			return refusal.New(refusal.Precondition, "the newest runtime report counts %d uses of the proxy: report again when they are over", n)
+			return refusal.New(refusal.Precondition, "the latest runtime report shows %d uses of the proxy; report again when they finish", n)
 		}
 		_, err = p.release(tx, c, []*statev1.DrainState{t}, ownership.Released, actor)
 		return err

@@ -99,7 +99,7 @@ func (c *Config) fill() (addresses []string, err error) {
 		}
 	}
 	if c.SafetyMargin < 0 {
-		wrong = append(wrong, fmt.Errorf("safety margin is %v: allowed is 0 or more", c.SafetyMargin))
+		wrong = append(wrong, fmt.Errorf("safety margin must not be negative, got %v", c.SafetyMargin))
 	}
 	if c.Credentials == nil {
 		c.Credentials = insecure.NewCredentials()

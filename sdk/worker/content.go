@@ -14,7 +14,7 @@ import (
 
 // errDelta says that a delta does not lead to a snapshot that is known to be whole: it is
 // dropped and a full one is asked for.
-var errDelta = errors.New("the delta is dropped")
+var errDelta = errors.New("delta dropped")
 
 // content is a snapshot whose checksum is right. It is not changed once it is made; the
 // messages in it are shared between one and the next.
@@ -45,10 +45,10 @@ type frame interface {
 // head reads what frames have in common.
 func head(f frame, cluster string) (*content, error) {
 	if f.GetClusterId() != cluster {
-		return nil, fmt.Errorf("cluster_id is %.64q: this worker is of cluster %q", f.GetClusterId(), cluster)
+		return nil, fmt.Errorf("cluster_id is %.64q, but this worker belongs to cluster %q", f.GetClusterId(), cluster)
 	}
 	if f.GetVersion() == 0 {
-		return nil, errors.New("version is 0: a snapshot's is 1 or more")
+		return nil, errors.New("version must be at least 1")
 	}
 	c := &content{version: f.GetVersion(), epoch: f.GetOwnershipEpoch()}
 	if err := f.GetGeneratedAt().CheckValid(); err != nil {
@@ -59,7 +59,7 @@ func head(f frame, cluster string) (*content, error) {
 	}
 	c.generated = f.GetGeneratedAt().AsTime()
 	if c.validity = f.GetValidUntil().AsTime().Sub(c.generated); c.validity <= 0 {
-		return nil, fmt.Errorf("valid_until is %v after generated_at: the snapshot was over when it was made", c.validity)
+		return nil, fmt.Errorf("valid_until must be later than generated_at, got a validity of %v", c.validity)
 	}
 	return c, nil
 }
@@ -74,7 +74,7 @@ func fullContent(s *controlplanev1.WorkerSnapshot, cluster string) (*content, er
 	c.proxies = make(map[string]*controlplanev1.Proxy, len(s.GetProxies()))
 	for _, p := range s.GetProxies() {
 		if c.proxies[p.GetProxyId()] != nil {
-			return nil, fmt.Errorf("proxy %.64q is there twice", p.GetProxyId())
+			return nil, fmt.Errorf("duplicate proxy %.64q", p.GetProxyId())
 		}
 		c.proxies[p.GetProxyId()] = p
 	}
@@ -82,7 +82,7 @@ func fullContent(s *controlplanev1.WorkerSnapshot, cluster string) (*content, er
 	for _, k := range s.GetCredentials() {
 		id := digest.CredentialID(k.GetSecretRef(), k.GetCredentialVersion())
 		if c.credentials[id] != nil {
-			return nil, fmt.Errorf("credential %.64q is there twice", id)
+			return nil, fmt.Errorf("duplicate credential %.64q", id)
 		}
 		c.credentials[id] = k
 	}
@@ -94,7 +94,7 @@ func fullContent(s *controlplanev1.WorkerSnapshot, cluster string) (*content, er
 func (c *content) verify(f frame) error {
 	c.checksum = c.sum.Checksum(c.count)
 	if string(f.GetChecksum()) != string(c.checksum[:]) {
-		return fmt.Errorf("checksum of version %d is %.64x, its content comes to %x", c.version, f.GetChecksum(), c.checksum)
+		return fmt.Errorf("checksum mismatch in version %d: received %.64x, computed %x", c.version, f.GetChecksum(), c.checksum)
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (c *content) apply(d *controlplanev1.SnapshotDelta, cluster string) (*conte
 		if c != nil {
 			held = c.version
 		}
-		return nil, fmt.Errorf("%w: it builds on version %d, held is %d", errDelta, d.GetBaseVersion(), held)
+		return nil, fmt.Errorf("%w: base version is %d, current version is %d", errDelta, d.GetBaseVersion(), held)
 	}
 	next.routings, next.sum, next.count = c.routings, c.sum, c.count
 	if d.GetRoutingsChanged() {
@@ -121,7 +121,7 @@ func (c *content) apply(d *controlplanev1.SnapshotDelta, cluster string) (*conte
 	for _, id := range d.GetRemovedProxyIds() {
 		old := next.proxies[id]
 		if old == nil {
-			return nil, fmt.Errorf("%w: it removes proxy %.64q, which is not there", errDelta, id)
+			return nil, fmt.Errorf("%w: it removes unknown proxy %.64q", errDelta, id)
 		}
 		next.remove(digest.ProxyItem(old))
 		delete(next.proxies, id)
@@ -138,7 +138,7 @@ func (c *content) apply(d *controlplanev1.SnapshotDelta, cluster string) (*conte
 		id := digest.CredentialID(r.GetSecretRef(), r.GetCredentialVersion())
 		old := next.credentials[id]
 		if old == nil {
-			return nil, fmt.Errorf("%w: it removes credential %.64q, which is not there", errDelta, id)
+			return nil, fmt.Errorf("%w: it removes unknown credential %.64q", errDelta, id)
 		}
 		next.remove(digest.CredentialItem(old))
 		delete(next.credentials, id)

@@ -203,7 +203,7 @@ func (m *mailer) send(ctx context.Context) error {
 			m.avoid = h.place
 			return fmt.Errorf("host %s: %w", h.address, err)
 		case n == 0:
-			return fmt.Errorf("host %s took no batch: it says that it has %d", h.address, accepted)
+			return fmt.Errorf("host %s accepted no batch; its last accepted sequence is %d", h.address, accepted)
 		}
 		m.avoid = hosts.None
 	}

@@ -17,10 +17,10 @@ var (
 	// ErrNoView says that there is no snapshot, or that it is not valid any more.
 	ErrNoView = errors.New("no valid snapshot")
 	// ErrNoProxy says that the routing has no proxy that can be used now.
-	ErrNoProxy = errors.New("no proxy can be used")
+	ErrNoProxy = errors.New("no usable proxy")
 	// ErrFull says that each proxy of the routing that can be used is used as much as it may
 	// be: one that is released can be picked.
-	ErrFull = errors.New("all proxies are used as much as they may be")
+	ErrFull = errors.New("all proxies are at capacity")
 )
 
 // maxProbes is how many proxies the plan is asked for before all are looked through.

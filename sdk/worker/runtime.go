@@ -134,7 +134,7 @@ func (r *reporter) send(ctx context.Context) error {
 		return nil
 	case code == codes.Aborted, code == codes.AlreadyExists:
 		if r.conflicts++; r.conflicts >= maxConflicts {
-			return fmt.Errorf("%w: the host refuses the numbers of reports: %w", errGone, err)
+			return fmt.Errorf("%w: the host rejected the report sequence: %w", errGone, err)
 		}
 	}
 	return r.failed(h, verdict(err, false))

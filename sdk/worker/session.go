@@ -29,11 +29,11 @@ const (
 var (
 	// errGone ends a session: the host has no such session any more, or has another one for
 	// this worker.
-	errGone = errors.New("the session is over")
+	errGone = errors.New("session expired or replaced")
 	// errFatal ends the worker.
-	errFatal = errors.New("no retry changes this")
+	errFatal = errors.New("non-retryable error")
 	// errSilent says that a host took a stream and does not send.
-	errSilent = errors.New("no snapshot in time")
+	errSilent = errors.New("timed out waiting for a snapshot")
 )
 
 // verdict says what an error of a call means, beside that it did not work.
@@ -83,7 +83,7 @@ func (w *Worker) supervise(ctx context.Context) error {
 		if err == nil {
 			w.sessions.Add(1)
 			began := time.Now()
-			w.config.Log.Info("session began", "session", s.id, "host", h.address)
+			w.config.Log.Info("session started", "session", s.id, "host", h.address)
 			err = s.run(ctx)
 			if time.Since(began) > s.ttl {
 				retry.Applied() // it was not two processes under one name that throw each other out
@@ -93,7 +93,7 @@ func (w *Worker) supervise(ctx context.Context) error {
 			avoid = h.place
 		}
 		if errors.Is(err, errFatal) {
-			w.config.Log.Error("the worker ends", "error", err)
+			w.config.Log.Error("worker stopped", "error", err)
 			return err
 		}
 		if ctx.Err() == nil {
@@ -117,10 +117,10 @@ func (w *Worker) register(ctx context.Context, avoid int) (*session, *host, erro
 		return nil, h, fmt.Errorf("register with host %s: %w", h.address, verdict(err, true))
 	}
 	if v := a.GetProtocolVersion(); v != ProtocolVersion && v != 0 {
-		return nil, h, fmt.Errorf("register with host %s: %w: it speaks protocol version %d, this worker %d", h.address, errFatal, v, ProtocolVersion)
+		return nil, h, fmt.Errorf("register with host %s: %w: the host uses protocol version %d, this worker uses %d", h.address, errFatal, v, ProtocolVersion)
 	}
 	if a.GetSessionId() == "" {
-		return nil, h, fmt.Errorf("register with host %s: its answer has no session_id", h.address)
+		return nil, h, fmt.Errorf("register with host %s: the response has no session_id", h.address)
 	}
 	or := func(d, otherwise time.Duration) time.Duration {
 		if d <= 0 {

@@ -104,18 +104,18 @@ func TestRefusedSnapshots(t *testing.T) {
 		{"no time of making", func(s *controlplanev1.WorkerSnapshot) { s.GeneratedAt = nil }, "generated_at"},
 		{"a gap", func(s *controlplanev1.WorkerSnapshot) { s.Version++ }, "version is"},
 		{"the same version", func(s *controlplanev1.WorkerSnapshot) { s.Version-- }, "version is"},
-		{"version 0", func(s *controlplanev1.WorkerSnapshot) { s.Version = 0 }, "version is 0"},
+		{"version 0", func(s *controlplanev1.WorkerSnapshot) { s.Version = 0 }, "version must be at least 1"},
 		{"an older epoch", func(s *controlplanev1.WorkerSnapshot) { s.OwnershipEpoch-- }, "ownership_epoch"},
-		{"unknown protocol", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Protocol = 99; rehash(s) }, "protocol is 99"},
-		{"no protocol", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Protocol = 0; rehash(s) }, "protocol is 0"},
-		{"unknown health", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Health = 99; rehash(s) }, "health is 99"},
-		{"unknown on_unavailable", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].OnUnavailable = 99; rehash(s) }, "on_unavailable is 99"},
-		{"no on_unavailable", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].OnUnavailable = 0; rehash(s) }, "on_unavailable is 0"},
-		{"unknown resolve", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].Resolve = 99; rehash(s) }, "resolve is 99"},
+		{"unknown protocol", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Protocol = 99; rehash(s) }, "protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got 99"},
+		{"no protocol", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Protocol = 0; rehash(s) }, "protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got 0"},
+		{"unknown health", func(s *controlplanev1.WorkerSnapshot) { s.Proxies[0].Health = 99; rehash(s) }, "health has unknown value 99"},
+		{"unknown on_unavailable", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].OnUnavailable = 99; rehash(s) }, "on_unavailable must be FAIL, WAIT or DIRECT, got 99"},
+		{"no on_unavailable", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].OnUnavailable = 0; rehash(s) }, "on_unavailable must be FAIL, WAIT or DIRECT, got 0"},
+		{"unknown resolve", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].Resolve = 99; rehash(s) }, "resolve must be REMOTE or PINNED, got 99"},
 		{"unknown stickiness", func(s *controlplanev1.WorkerSnapshot) {
 			s.Routings[0].Stickiness = &controlplanev1.Stickiness{Mode: 99}
 			rehash(s)
-		}, "stickiness.mode is 99"},
+		}, "stickiness.mode has unknown value 99"},
 		{"unknown algorithm", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].Plan = &donav1.Plan{Algorithm: 99}; rehash(s) }, "algorithm"},
 		{"no algorithm", func(s *controlplanev1.WorkerSnapshot) { s.Routings[0].Plan = &donav1.Plan{}; rehash(s) }, "algorithm"},
 		{"a broken policy", func(s *controlplanev1.WorkerSnapshot) {
@@ -126,8 +126,8 @@ func TestRefusedSnapshots(t *testing.T) {
 			s.Routings[0].Match = &controlplanev1.RoutingMatch{Hosts: []string{"a b"}}
 			rehash(s)
 		}, "match.hosts[0]"},
-		{"a proxy twice", func(s *controlplanev1.WorkerSnapshot) { s.Proxies = append(s.Proxies, s.Proxies[0]); rehash(s) }, "twice"},
-		{"a routing twice", func(s *controlplanev1.WorkerSnapshot) { s.Routings = append(s.Routings, s.Routings[0]); rehash(s) }, "twice"},
+		{"a proxy twice", func(s *controlplanev1.WorkerSnapshot) { s.Proxies = append(s.Proxies, s.Proxies[0]); rehash(s) }, "duplicate"},
+		{"a routing twice", func(s *controlplanev1.WorkerSnapshot) { s.Routings = append(s.Routings, s.Routings[0]); rehash(s) }, "duplicate"},
 		{"malformed usable_until", func(s *controlplanev1.WorkerSnapshot) {
 			s.Proxies[0].UsableUntil = &timestamppb.Timestamp{Nanos: -1}
 			rehash(s)

@@ -175,7 +175,7 @@ func (w *Worker) compile(c *content, received int64) (*View, error) {
 	for _, m := range c.routings {
 		r, err := w.routing(m, ordered)
 		if err == nil && v.byName[m.GetName()] != nil {
-			err = errors.New("it is there twice")
+			err = errors.New("duplicate name")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("routing %.64q: %w", m.GetName(), err)
@@ -187,7 +187,7 @@ func (w *Worker) compile(c *content, received int64) (*View, error) {
 }
 
 // errSkip leaves out one proxy.
-var errSkip = errors.New("it is left out")
+var errSkip = errors.New("skipped")
 
 func known[E ~int32](value E, names map[int32]string) bool {
 	_, ok := names[int32(value)]
@@ -199,9 +199,9 @@ func (w *Worker) proxy(c *content, m *controlplanev1.Proxy, received int64) (*Pr
 	case m.GetProxyId() == "":
 		return nil, errors.New("proxy_id is empty")
 	case m.GetProtocol() == 0 || !known(m.GetProtocol(), controlplanev1.Proxy_Protocol_name):
-		return nil, fmt.Errorf("protocol is %d: allowed are PROTOCOL_HTTP, PROTOCOL_HTTPS and PROTOCOL_SOCKS5", m.GetProtocol())
+		return nil, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got %d", m.GetProtocol())
 	case !known(m.GetHealth(), controlplanev1.Health_name):
-		return nil, fmt.Errorf("health is %d, which this worker does not know", m.GetHealth())
+		return nil, fmt.Errorf("health has unknown value %d", m.GetHealth())
 	}
 	until := never
 	if t := m.GetUsableUntil(); t != nil {
@@ -235,13 +235,13 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	}
 	switch {
 	case r.Name == "":
-		return nil, errors.New("it has no name")
+		return nil, errors.New("name is empty")
 	case r.OnUnavailable == 0 || !known(r.OnUnavailable, controlplanev1.OnUnavailable_name):
-		return nil, fmt.Errorf("on_unavailable is %d: allowed are FAIL, WAIT and DIRECT", r.OnUnavailable)
+		return nil, fmt.Errorf("on_unavailable must be FAIL, WAIT or DIRECT, got %d", r.OnUnavailable)
 	case !known(r.Resolve, controlplanev1.Resolve_name):
-		return nil, fmt.Errorf("resolve is %d: allowed are REMOTE and PINNED", r.Resolve)
+		return nil, fmt.Errorf("resolve must be REMOTE or PINNED, got %d", r.Resolve)
 	case !known(r.Stickiness.GetMode(), controlplanev1.Stickiness_Mode_name):
-		return nil, fmt.Errorf("stickiness.mode is %d, which this worker does not know", r.Stickiness.GetMode())
+		return nil, fmt.Errorf("stickiness.mode has unknown value %d", r.Stickiness.GetMode())
 	}
 	if r.Resolve == 0 {
 		r.Resolve = controlplanev1.Resolve_RESOLVE_REMOTE

@@ -21,7 +21,7 @@ const firstFrame = 10 * time.Second
 const maxReason = 256 // bytes of why a snapshot is refused
 
 // errFull asks for the whole snapshot again, whatever is held.
-var errFull = errors.New("a full snapshot is asked for")
+var errFull = errors.New("requesting a full snapshot")
 
 // watch has the snapshots sent until the session is over.
 func (s *session) watch(ctx context.Context) error {
@@ -101,7 +101,7 @@ func (s *session) open(ctx context.Context, h *host, full bool, applied func()) 
 		})
 	}
 	if errors.Is(err, io.EOF) {
-		return errors.New("the host ended the stream")
+		return errors.New("the host closed the stream")
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -148,16 +148,16 @@ func (s *session) take(u *controlplanev1.SnapshotUpdate, received int64, first b
 	if held != nil && w.State() != Ended {
 		switch {
 		case next.epoch < held.epoch:
-			return nil, fmt.Errorf("ownership_epoch is %d, lower than %d, which is held", next.epoch, held.epoch)
+			return nil, fmt.Errorf("ownership_epoch is %d, lower than the current epoch %d", next.epoch, held.epoch)
 		case first && next.version <= held.version:
-			return nil, fmt.Errorf("version is %d, not above %d, which is held", next.version, held.version)
+			return nil, fmt.Errorf("version is %d, not above the current version %d", next.version, held.version)
 		case !first && next.version != held.version+1:
-			return nil, fmt.Errorf("version is %d: after %d in one stream comes %d", next.version, held.version, held.version+1)
+			return nil, fmt.Errorf("version is %d after %d in the same stream; expected %d", next.version, held.version, held.version+1)
 		}
 	}
 	late := t.late(next, received)
 	if late > next.validity/maxLate {
-		return nil, fmt.Errorf("%w: by %v", errLate, late)
+		return nil, fmt.Errorf("%w by %v", errLate, late)
 	}
 	return w.compile(next, received-int64(late))
 }
@@ -166,7 +166,7 @@ func (s *session) take(u *controlplanev1.SnapshotUpdate, received int64, first b
 const maxLate = 4
 
 // errLate drops a snapshot that is too old to go by, and asks for a new one.
-var errLate = errors.New("the snapshot was long on its way")
+var errLate = errors.New("the snapshot was delayed")
 
 // transit finds out how old a stream's snapshots are when they come. One may have waited on
 // a broken line, or in this process while that stood still, and its times do not begin
@@ -200,7 +200,7 @@ func (s *session) refuse(ctx context.Context, u *controlplanev1.SnapshotUpdate, 
 	dropped := errors.Is(why, errDelta) || errors.Is(why, errLate)
 	if !dropped {
 		s.w.refused.Add(1)
-		s.w.config.Log.Error("snapshot refused", "session", s.id, "version", f.GetVersion(), "error", why)
+		s.w.config.Log.Error("snapshot rejected", "session", s.id, "version", f.GetVersion(), "error", why)
 	}
 	if !dropped && f.GetVersion() > 0 && len(f.GetChecksum()) == digest.Size {
 		reason := why.Error()

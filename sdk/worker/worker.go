@@ -132,7 +132,7 @@ func (w *Worker) watchState(ctx context.Context) {
 		now := w.now()
 		state, next := w.stateAt(now)
 		if state != last {
-			w.config.Log.Info("state of the worker", "state", state, "was", last)
+			w.config.Log.Info("worker state changed", "state", state, "was", last)
 			last = state
 			if w.config.OnState != nil {
 				w.config.OnState(state)
@@ -215,7 +215,7 @@ func (w *Worker) swap(v *View) {
 	}
 	w.slots.mu.Unlock()
 	for _, err := range v.skipped {
-		w.config.Log.Warn("a proxy of the snapshot cannot be used", "version", v.Version(), "error", err)
+		w.config.Log.Warn("skipping an unusable proxy in the snapshot", "version", v.Version(), "error", err)
 	}
 	if w.config.OnView != nil {
 		w.config.OnView(old, v)

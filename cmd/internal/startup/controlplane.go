@@ -54,10 +54,10 @@ func (c *ControlPlane) Check() error {
 		return nil
 	}
 	if c.cert == "" || c.key == "" || c.ca == "" {
-		return errors.New(at + ": cert, key and ca have to be set in the file that -config names; for a control plane on this machine without identities, controlPlane.tls.mode may be disabled")
+		return errors.New(at + ": cert, key and ca are required in the -config file; for a local control plane without mTLS, set controlPlane.tls.mode to disabled")
 	}
 	if info, err := os.Stat(c.key); err == nil && info.Mode().Perm()&0o077 != 0 {
-		return fmt.Errorf("%[1]s.key: %[2]s has mode %04[3]o, others than its owner must not be able to use it: chmod 600 %[2]s", at, c.key, info.Mode().Perm())
+		return fmt.Errorf("%[1]s.key: %[2]s has mode %04[3]o but must be accessible only to its owner; run chmod 600 %[2]s", at, c.key, info.Mode().Perm())
 	}
 	s, err := c.GetX509SVID()
 	if err != nil {
@@ -78,9 +78,9 @@ func (c *ControlPlane) Addresses(list string) (addresses []string, err error) {
 		host, _, err := net.SplitHostPort(address)
 		switch {
 		case err != nil:
-			wrong = append(wrong, Usagef("-control-plane is %.80q: allowed is host:port, or several separated by commas", address))
+			wrong = append(wrong, Usagef("-control-plane must be a comma-separated list of host:port addresses, got %.80q", address))
 		case c.Plain && !Loopback(host):
-			wrong = append(wrong, fmt.Errorf("control plane %.80s is not on loopback, and controlPlane.tls.mode is disabled: credentials of proxies would cross a network in the clear; set it to mtls", address))
+			wrong = append(wrong, fmt.Errorf("control plane %.80s is not on loopback and controlPlane.tls.mode is disabled, which would expose proxy credentials; set it to mtls", address))
 		}
 		addresses = append(addresses, address)
 	}
@@ -91,14 +91,14 @@ func (c *ControlPlane) Addresses(list string) (addresses []string, err error) {
 // certificate.
 func (c *ControlPlane) Identify(id, instance *string) error {
 	if c.Plain {
-		return Usagef("-auto-identity takes the %[1]s's id from its certificate, and controlPlane.tls.mode is disabled: set it to mtls, or give -%[1]s-id and -instance-id", c.Kind)
+		return Usagef("-auto-identity requires a %[1]s certificate, but controlPlane.tls.mode is disabled; set it to mtls, or pass -%[1]s-id and -instance-id", c.Kind)
 	}
 	found, err := c.id()
 	if err != nil {
 		return Usagef("-auto-identity: %w", err)
 	}
 	if *id != "" && *id != found {
-		return Usagef("-auto-identity finds %[1]s %[2]s in the certificate, and -%[1]s-id is %.80[3]q: leave one of them out", c.Kind, found, *id)
+		return Usagef("-auto-identity found %[1]s %[2]s in the certificate, but -%[1]s-id is %.80[3]q; omit one of the flags", c.Kind, found, *id)
 	}
 	*id = found
 	if *instance == "" {
@@ -115,7 +115,7 @@ func (c *ControlPlane) id() (string, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return "", fmt.Errorf("%s has no certificate", c.cert)
+		return "", fmt.Errorf("%s contains no certificate", c.cert)
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
@@ -129,7 +129,7 @@ func (c *ControlPlane) id() (string, error) {
 		}
 	}
 	if len(ids) != 1 {
-		return "", fmt.Errorf("%[1]s has %[2]d URIs like spiffe://<trust domain>/<environment>/%[3]s/<%[3]s id>: it has to have one", c.cert, len(ids), c.Kind)
+		return "", fmt.Errorf("%[1]s has %[2]d URIs of the form spiffe://<trust domain>/<environment>/%[3]s/<%[3]s id>; exactly one is required", c.cert, len(ids), c.Kind)
 	}
 	return ids[0], nil
 }

@@ -41,7 +41,7 @@ func (u *Usage) Unwrap() error { return u.Err }
 func Usagef(format string, args ...any) error { return &Usage{fmt.Errorf(format, args...)} }
 
 // ErrVersion is what Parse returns when the version is asked for.
-var ErrVersion = errors.New("the version is asked for")
+var ErrVersion = errors.New("version requested")
 
 // An Option is a flag with its variable, which may be none.
 type Option struct {
@@ -52,7 +52,7 @@ type Option struct {
 // Given refuses the option when it has no value.
 func (o Option) Given() error {
 	if *o.Value == "" {
-		return Usagef("-%s is missing: give it, or %s in the environment", o.Flag, o.Variable)
+		return Usagef("-%s is required; pass the flag or set %s", o.Flag, o.Variable)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (c Command) Parse(args, environ []string, stdout io.Writer) (autoIdentity b
 		autoIdentity = true
 	case "", "false":
 	default:
-		wrong = Usagef("%s is %.40q: allowed are true and false", identityVariable, v)
+		wrong = Usagef("%s must be true or false, got %.40q", identityVariable, v)
 	}
 	flags.BoolVar(&autoIdentity, "auto-identity", autoIdentity, "")
 	err = flags.Parse(args)
@@ -124,7 +124,7 @@ func (c Command) help(w io.Writer) {
 	for _, o := range c.Options {
 		line(o.Flag, o.Help, o.Variable)
 	}
-	line("auto-identity", "take "+c.Identity+" from the certificate; with mtls only", identityVariable)
+	line("auto-identity", "read the "+c.Identity+" from the certificate (requires mTLS)", identityVariable)
 	line("version", "print the version", "")
 }
 
@@ -143,7 +143,7 @@ func Listen(flag, address string) error {
 		return nil
 	}
 	if _, _, err := net.SplitHostPort(address); err != nil {
-		return fmt.Errorf("-%s is %.80q: allowed is host:port", flag, address)
+		return fmt.Errorf("-%s must be host:port, got %.80q", flag, address)
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func LogLevel(level *string) error {
 		*level = "info"
 	case "debug", "info", "warn", "error":
 	default:
-		return fmt.Errorf("-log-level is %.40q: allowed are debug, info, warn and error", *level)
+		return fmt.Errorf("-log-level must be debug, info, warn or error, got %.40q", *level)
 	}
 	return nil
 }
@@ -181,7 +181,7 @@ func (c Command) Refuse(err error, stdout, stderr io.Writer) int {
 		_, _ = fmt.Fprintf(stderr, "%s: %s\n", c.Name, err)
 		return ExitUsage
 	}
-	_, _ = fmt.Fprintf(stderr, "%s: the configuration does not hold, nothing was started:\n%s\n", c.Name, err)
+	_, _ = fmt.Fprintf(stderr, "%s: invalid configuration:\n%s\n", c.Name, err)
 	return ExitConfig
 }
 

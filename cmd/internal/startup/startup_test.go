@@ -30,7 +30,7 @@ func TestParse(t *testing.T) {
 		{[]string{"-auto-identity"}, nil, "", true, ""},
 		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, "", true, ""},
 		{[]string{"-auto-identity=false"}, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, "", false, ""},
-		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, "", false, "allowed are true and false"},
+		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, "", false, "must be true or false"},
 		{[]string{"-y"}, nil, "", false, "p -help lists the flags"},
 		{[]string{"word"}, nil, "", false, `unexpected argument "word"`},
 	} {
@@ -59,7 +59,7 @@ func TestRefuse(t *testing.T) {
 		{flag.ErrHelp, startup.ExitOK, "", ""},
 		{startup.ErrVersion, startup.ExitOK, "p ", ""},
 		{startup.Usagef("-x is wrong"), startup.ExitUsage, "", "p: -x is wrong\n"},
-		{fmt.Errorf("f:1:1: x"), startup.ExitConfig, "", "nothing was started:\nf:1:1: x\n"},
+		{fmt.Errorf("f:1:1: x"), startup.ExitConfig, "", "invalid configuration:\nf:1:1: x\n"},
 	} {
 		var out, errs bytes.Buffer
 		code := startup.Command{Name: "p"}.Refuse(tc.err, &out, &errs)
@@ -103,7 +103,7 @@ func TestControlPlane(t *testing.T) {
 		t.Errorf("instance %q: %v", instance, err)
 	}
 	id = "w8"
-	if err := c.Identify(&id, &instance); err == nil || !strings.Contains(err.Error(), "finds worker w7") {
+	if err := c.Identify(&id, &instance); err == nil || !strings.Contains(err.Error(), "found worker w7") {
 		t.Errorf("another worker: %v", err)
 	}
 	if _, err := c.Addresses("192.0.2.1:7600,host.example:1"); err != nil {
@@ -117,7 +117,7 @@ func TestControlPlane(t *testing.T) {
 		t.Errorf("a service's certificate: %v", err)
 	}
 	for text, want := range map[string]string{
-		"controlPlane: {}":                                     "controlPlane.gatewayTLS: cert, key and ca have to be set",
+		"controlPlane: {}":                                     "controlPlane.gatewayTLS: cert, key and ca are required",
 		"controlPlane: {tls: {mode: none}}":                    "allowed: mtls, disabled",
 		"controlPlane: {gatewayTLS: {certt: x}}":               "p.yaml:1:29: controlPlane.gatewayTLS.certt: is not a setting",
 		strings.Replace(identity("w7"), "ca: w7", "ca: no", 1): "controlPlane.gatewayTLS.ca: ",

@@ -35,7 +35,7 @@ const maxIssued = 256
 
 // ErrSession refuses what comes with a session that is not the worker's any more.
 func errSession() error {
-	return refusal.New(refusal.Precondition, "session_id is not this worker's current session, or has expired: register again")
+	return refusal.New(refusal.Precondition, "session_id has expired or was replaced; register again")
 }
 
 // Renewed is when a session was renewed last: at its registration or by its newest
@@ -94,7 +94,7 @@ func Begin(s *statev1.WorkerSnapshots, session string) {
 // Streams refuses a stream that is not the newest of its worker.
 func Streams(s *statev1.WorkerSnapshots, stream string) error {
 	if s.StreamId != stream {
-		return refusal.New(refusal.Aborted, "another WatchSnapshots of this worker took this one's place")
+		return refusal.New(refusal.Aborted, "replaced by a newer WatchSnapshots stream from this worker")
 	}
 	return nil
 }
@@ -110,10 +110,10 @@ func Issue(s *statev1.WorkerSnapshots, session, stream string, ref *statev1.Snap
 		return err
 	}
 	if ref.OwnershipEpoch < s.OwnershipEpoch {
-		return refusal.New(refusal.Unavailable, "the store was read at an older ownership epoch than this worker has seen: watch again")
+		return refusal.New(refusal.Unavailable, "the store returned an older ownership epoch than this worker has seen; watch again")
 	}
 	if ref.ValidMs <= now {
-		return refusal.New(refusal.Unavailable, "the snapshot was over before it was on record: watch again")
+		return refusal.New(refusal.Unavailable, "the snapshot expired before it was persisted; watch again")
 	}
 	s.Version++
 	ref.Version = s.Version
@@ -135,7 +135,7 @@ func Acknowledge(s *statev1.WorkerSnapshots, session string, ref *statev1.Snapsh
 	}
 	i := slices.IndexFunc(s.Issued, func(r *statev1.SnapshotReference) bool { return r.Version == ref.Version })
 	if i < 0 || s.Issued[i].OwnershipEpoch != ref.OwnershipEpoch || !bytes.Equal(s.Issued[i].Checksum, ref.Checksum) || s.Issued[i].ValidMs <= now {
-		return refusal.New(refusal.Precondition, "version, ownership_epoch and checksum are not those of a snapshot that this session was sent and that still holds: watch again with last_version 0")
+		return refusal.New(refusal.Precondition, "version, ownership_epoch and checksum do not match an unexpired snapshot sent to this session; watch again with last_version 0")
 	}
 	switch {
 	case !accepted:
@@ -153,7 +153,7 @@ func Report(s *statev1.WorkerSnapshots, have, next *statev1.WorkerRuntime) (repl
 		return false, errSession()
 	}
 	if Shut(s) {
-		return false, refusal.New(refusal.Precondition, "this session refused snapshot %d: nothing is reported until it accepts a later one", s.RefusedVersion)
+		return false, refusal.New(refusal.Precondition, "this session rejected snapshot %d and must accept a later one before reporting", s.RefusedVersion)
 	}
 	if have.GetSessionId() == next.SessionId {
 		if replay, err := fence("report_sequence", have.Sequence, have.Digest, next.Sequence, next.Digest); replay || err != nil {
@@ -162,10 +162,10 @@ func Report(s *statev1.WorkerSnapshots, have, next *statev1.WorkerRuntime) (repl
 	}
 	a := s.GetAccepted()
 	if a == nil {
-		return false, refusal.New(refusal.Precondition, "this session has acknowledged no snapshot yet: acknowledge one, and report under it")
+		return false, refusal.New(refusal.Precondition, "this session must acknowledge a snapshot before reporting")
 	}
 	if next.SnapshotVersion != a.Version || next.OwnershipEpoch != a.OwnershipEpoch {
-		return false, refusal.New(refusal.Precondition, "snapshot_version %d and ownership_epoch %d are not those of the snapshot acknowledged last, %d and %d",
+		return false, refusal.New(refusal.Precondition, "snapshot_version %d and ownership_epoch %d do not match the last acknowledged snapshot (%d and %d)",
 			next.SnapshotVersion, next.OwnershipEpoch, a.Version, a.OwnershipEpoch)
 	}
 	return false, nil
@@ -194,5 +194,5 @@ func fence(field string, have uint64, digest []byte, sequence uint64, content []
 	case bytes.Equal(digest, content):
 		return true, nil
 	}
-	return false, refusal.New(refusal.AlreadyExists, "%s is %d: it was sent before with other content; a retry must repeat it exactly", field, sequence)
+	return false, refusal.New(refusal.AlreadyExists, "%s %d was already sent with different content; a retry must be identical", field, sequence)
 }

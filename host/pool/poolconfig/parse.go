@@ -80,12 +80,12 @@ func (p *parser) document(root strict.Value) {
 	}, "cluster")
 	for _, ref := range p.refs {
 		if !upstreams[ref.name] {
-			ref.at.Refuse("is %s, which is not an upstream of this document (allowed: a name of upstreams)", limits.Quote(ref.name))
+			ref.at.Refuse("refers to unknown upstream %s; define it under upstreams", limits.Quote(ref.name))
 		}
 	}
 	for i, at := range p.ttls {
 		if ttl, margin := c.Upstreams[i].TTL, c.Allocation.SafetyMargin; ttl <= margin {
-			at.Refuse("has proxies for %s, during which none is used (allowed: a ttl of more than allocation.safetyMargin, %s)", strict.Short(ttl), strict.Short(margin))
+			at.Refuse("has a ttl of %s, which must exceed allocation.safetyMargin (%s)", strict.Short(ttl), strict.Short(margin))
 		}
 	}
 }
@@ -97,7 +97,7 @@ func unique(v strict.Value, into *string, taken map[string]bool) {
 			return err
 		}
 		if taken[s] {
-			return fmt.Errorf("is %s a second time (allowed: names that differ)", limits.Quote(s))
+			return fmt.Errorf("must be unique, got %s twice", limits.Quote(s))
 		}
 		taken[s] = true
 		return nil
@@ -143,7 +143,7 @@ func classes(v strict.Value) (all []target.Class) {
 		switch {
 		case i < 0:
 		case slices.Contains(all, classValues[i]):
-			v.Refuse("is %s a second time (allowed: values that differ)", classWords[i])
+			v.Refuse("must be unique, got %s twice", classWords[i])
 		default:
 			all = append(all, classValues[i])
 		}
@@ -180,16 +180,16 @@ func check(v strict.Value, c *Check) {
 func pluginConfig(v strict.Value) map[string]any {
 	m, ok := v.Any().(map[string]any)
 	if !ok {
-		v.Refuse("is no mapping (allowed: a mapping that the plugin takes)")
+		v.Refuse("must be a mapping of plugin settings")
 		return nil
 	}
 	s, err := structpb.NewStruct(m)
 	if err != nil {
-		v.Refuse("is not what JSON can hold")
+		v.Refuse("cannot be represented as JSON")
 		return nil
 	}
 	if n := proto.Size(s); n > limits.PluginConfigLen {
-		v.Refuse("has %d bytes (allowed: at most %d)", n, limits.PluginConfigLen)
+		v.Refuse("must be at most %d bytes, got %d", limits.PluginConfigLen, n)
 	}
 	if len(m) == 0 {
 		return nil
@@ -232,7 +232,7 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 		r.WaitTimeout = DefaultWait
 	}
 	if !waits && wait != nil {
-		wait.Refuse("is set, and onUnavailable is not wait (allowed: with onUnavailable: wait)")
+		wait.Refuse("requires onUnavailable: wait")
 	}
 	return r
 }
@@ -257,9 +257,9 @@ func (p *parser) upstreamRefs(v strict.Value) (refs []Ref) {
 	})
 	switch {
 	case len(refs) == 0:
-		v.Refuse("names no upstream (allowed: 1 to %d)", MaxRefs)
+		v.Refuse("must list 1 to %d upstreams", MaxRefs)
 	case weights == 0:
-		v.Refuse("has no weight above 0 (allowed: weights that are not all 0)")
+		v.Refuse("must have at least one weight above 0")
 	}
 	return refs
 }
@@ -307,7 +307,7 @@ func targets(v strict.Value) (all []Target) {
 			"url": func(v strict.Value) {
 				v.String(&t.URL, func(s string) error {
 					if seen[s] {
-						return fmt.Errorf("is %s a second time (allowed: URLs that differ)", limits.Quote(s))
+						return fmt.Errorf("must be unique, got %s twice", limits.Quote(s))
 					}
 					seen[s] = true
 					return webURL(s)
@@ -330,7 +330,7 @@ func (p *parser) allocation(v strict.Value) {
 		"maxStaleAge":      func(v strict.Value) { v.Duration(&a.MaxStaleAge, Least, Most) },
 	})
 	if a.MaxStaleAge < a.SnapshotValidity {
-		v.Refuse("has maxStaleAge %s, less than snapshotValidity, %s (allowed: at least as long)",
+		v.Refuse("maxStaleAge (%s) must be at least snapshotValidity (%s)",
 			strict.Short(a.MaxStaleAge), strict.Short(a.SnapshotValidity))
 	}
 }
@@ -341,7 +341,7 @@ func list(v strict.Value, check func(string) error) (all []string) {
 		var s string
 		v.String(&s, check)
 		if s != "" && slices.Contains(all, s) {
-			v.Refuse("is %s a second time (allowed: values that differ)", limits.Quote(s))
+			v.Refuse("must be unique, got %s twice", limits.Quote(s))
 			return
 		}
 		all = append(all, s)
@@ -355,7 +355,7 @@ func numbers(v strict.Value, most int, least, largest uint32) (all []uint32) {
 		var n uint32
 		v.Uint(&n, least, largest)
 		if n != 0 && slices.Contains(all, n) {
-			v.Refuse("is %d a second time (allowed: values that differ)", n)
+			v.Refuse("must be unique, got %d twice", n)
 			return
 		}
 		all = append(all, n)

@@ -61,9 +61,9 @@ func source(v strict.Value) (s Source, static []listed) {
 		}
 		switch {
 		case is && !allowed:
-			at.Refuse("is set for a source of type %s (allowed: with type %s)", s.Type, strings.Join(texts(types), ", "))
+			at.Refuse("is not valid for source type %s (only for %s)", s.Type, strings.Join(texts(types), ", "))
 		case !is && allowed && len(types) == 1:
-			v.Refuse("has type %s and no %s (it is required)", s.Type, key)
+			v.Refuse("type %s requires %s", s.Type, key)
 		}
 	}
 	if s.Type == Static {
@@ -97,7 +97,7 @@ func proxies(v strict.Value) (lines []string, all []listed) {
 			case err != nil:
 				return err
 			case seen[entry.String()]:
-				return errors.New("is there a second time (allowed: once)")
+				return errors.New("is a duplicate")
 			}
 			seen[entry.String()] = true
 			all = append(all, listed{entry, v})
@@ -110,7 +110,7 @@ func proxies(v strict.Value) (lines []string, all []listed) {
 
 func listPath(s string) error {
 	if s == "" || !filepath.IsLocal(s) || len(s) > 1<<10 || strings.ContainsAny(s, "\r\n") {
-		return fmt.Errorf("is %s (allowed: a path below the host's directory of lists)", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be a relative path inside the host's pool.lists_dir, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil
 }
@@ -118,20 +118,20 @@ func listPath(s string) error {
 // webURL checks a URL that is fetched. It quotes nothing of what may hold a
 // secret.
 func webURL(s string) error {
-	const allowed = "(allowed: http:// or https://, a host, and no user)"
+	const allowed = "(expected an http:// or https:// URL with a host and no userinfo)"
 	if len(s) > limits.URLLen {
-		return fmt.Errorf("has %d bytes (allowed: at most %d)", len(s), limits.URLLen)
+		return fmt.Errorf("must be at most %d bytes, got %d", limits.URLLen, len(s))
 	}
 	u, err := url.Parse(s)
 	switch {
 	case err != nil || strings.ContainsAny(s, " \t\r\n"):
 		return errors.New("is not a URL " + allowed)
 	case u.User != nil:
-		return errors.New("has a user, and what is published holds no secrets " + allowed)
+		return errors.New("must not contain credentials " + allowed)
 	case u.Scheme != "http" && u.Scheme != "https":
-		return fmt.Errorf("has the scheme %s %s", limits.QuoteOrEmpty(u.Scheme), allowed)
+		return fmt.Errorf("has unsupported scheme %s %s", limits.QuoteOrEmpty(u.Scheme), allowed)
 	case u.Hostname() == "" || u.Fragment != "":
-		return errors.New("has no host, or a fragment " + allowed)
+		return errors.New("lacks a host or contains a fragment " + allowed)
 	}
 	port := u.Port()
 	if port == "" {
@@ -150,7 +150,7 @@ func hostPattern(s string) error {
 	name, wild := strings.CutPrefix(s, "*.")
 	t, err := target.ParseHost(name)
 	if err != nil || t.Host() != name || wild && t.Addr.IsValid() || ingress.CheckHost(s) != nil && t.Name != "" {
-		return fmt.Errorf("is %s (allowed: a host, an address, or *.suffix, in lower case)", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be a lower-case hostname, IP address or *.suffix, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil
 }
@@ -158,10 +158,10 @@ func hostPattern(s string) error {
 func cidr(s string) error {
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
-		return fmt.Errorf("is %s (allowed: an address and a length, such as 10.0.0.0/8)", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be a CIDR range such as 10.0.0.0/8, got %s", limits.QuoteOrEmpty(s))
 	}
 	if p != p.Masked() {
-		return fmt.Errorf("is %s (allowed: %s, without the bits behind the length)", limits.Quote(s), p.Masked())
+		return fmt.Errorf("%s has host bits set; use %s", limits.Quote(s), p.Masked())
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func method(s string) error {
 		ok = s[i] >= 'A' && s[i] <= 'Z' || s[i] == '-'
 	}
 	if !ok {
-		return fmt.Errorf("is %s (allowed: a method in upper case, such as GET or CONNECT)", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be an upper-case HTTP method such as GET or CONNECT, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ func (c *Config) Warnings() (warnings []string) {
 		warnings = append(warnings, key+": "+fmt.Sprintf(format, args...))
 	}
 	if len(c.Upstreams) == 0 {
-		warn("upstreams", "are none, so no routing has a proxy to use")
+		warn("upstreams", "is empty, so no routing has a proxy to use")
 	}
 	used := map[string]bool{}
 	for _, r := range c.Routings {
@@ -31,16 +31,16 @@ func (c *Config) Warnings() (warnings []string) {
 			warn(key, "no enabled routing uses %s, and none of its proxies is reserved for extraction", u.Name)
 		}
 		if !u.Check.Basic {
-			warn(key+".check.basic", "is false, and a proxy is first used after a good basic check: none of %s will be", u.Name)
+			warn(key+".check.basic", "is false, so no proxy of %s will be used: a proxy must pass a basic check first", u.Name)
 		}
 		if strings.HasPrefix(u.Source.URL, "http://") {
-			warn(key+".source.url", "is not https: who reads along there sees the list and its credentials")
+			warn(key+".source.url", "is not https: the list and its credentials can be intercepted")
 		}
 		if u.Source.Interval > u.TTL/2 {
-			warn(key+".ttl", "is %s and the list is read every %s: a read that fails once or twice lets its proxies expire", strict.Short(u.TTL), strict.Short(u.Source.Interval))
+			warn(key+".ttl", "is %s and the list is read every %s: one or two failed reads will expire its proxies", strict.Short(u.TTL), strict.Short(u.Source.Interval))
 		}
 		if u.Source.Type == Static && len(u.Source.Proxies) == 0 {
-			warn(key+".source.proxies", "are none: proxies of %s come from imports only", u.Name)
+			warn(key+".source.proxies", "is empty: proxies of %s come from imports only", u.Name)
 		}
 	}
 	return append(warnings, c.routingWarnings()...)
@@ -54,7 +54,7 @@ func (c *Config) routingWarnings() (warnings []string) {
 			continue
 		}
 		if all != "" {
-			warnings = append(warnings, fmt.Sprintf("%s: is never reached, because %s before it matches every request", key, all))
+			warnings = append(warnings, fmt.Sprintf("%s: is unreachable because the earlier routing %s matches every request", key, all))
 		}
 		if m := r.Match; all == "" && len(m.Hosts)+len(m.Ports)+len(m.Clients)+len(m.Methods) == 0 {
 			all = r.Name
@@ -69,10 +69,10 @@ func (c *Config) routingWarnings() (warnings []string) {
 			warnings = append(warnings, key+".onUnavailable: is direct: without a proxy, targets see the gateway's own address")
 		}
 		if r.TargetPolicy.AllowPrivate {
-			warnings = append(warnings, key+".targetPolicy.allowPrivate: is true: clients reach private and loopback addresses through the gateway")
+			warnings = append(warnings, key+".targetPolicy.allowPrivate: is true: clients can reach private and loopback addresses through the gateway")
 		}
 		if r.Strategy != "priority" && slices.ContainsFunc(r.Upstreams, func(ref Ref) bool { return ref.Priority != 0 }) {
-			warnings = append(warnings, fmt.Sprintf("%s.upstreams: have priorities, which the strategy %s may not look at", key, r.Strategy))
+			warnings = append(warnings, fmt.Sprintf("%s.upstreams: have priorities, which strategy %s may ignore", key, r.Strategy))
 		}
 	}
 	return warnings

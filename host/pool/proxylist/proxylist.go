@@ -60,15 +60,15 @@ func (e Entry) Check(allowed ...target.Class) error {
 	if err != nil || target.CheckProxy(t, allowed...) == nil {
 		return err
 	}
-	class, what := target.ClassOfName(t.Name), "a name"
+	class, what := target.ClassOfName(t.Name), "the hostname"
 	if t.Addr.IsValid() {
 		class, what = target.ClassOf(t.Addr), t.Addr.String()
 	}
 	switch class {
 	case target.Loopback, target.LinkLocal, target.Metadata:
-		return fmt.Errorf("is at %s, which is %s (allowed: with %s in the upstream's allowAddresses)", what, class, class)
+		return fmt.Errorf("is denied: %s is %s; add %s to the upstream's allowAddresses to permit it", what, class, class)
 	}
-	return fmt.Errorf("is at %s, which is %s (allowed: addresses of one machine)", what, class)
+	return fmt.Errorf("is denied: %s is %s; a unicast address is required", what, class)
 }
 
 // Rejected is a line that was not read.
@@ -109,7 +109,7 @@ func ParseAll(lines []string, o Options) (entries []Entry, rejected []Rejected) 
 	for i, line := range lines {
 		reject := func(reason string) { rejected = append(rejected, Rejected{i + 1, reason}) }
 		if i == MaxLines {
-			reject(fmt.Sprintf("and those behind it are too many (allowed: %d lines)", MaxLines))
+			reject(fmt.Sprintf("exceeds the limit of %d lines; the rest of the list is ignored", MaxLines))
 			break
 		}
 		line = strip(line)
@@ -126,7 +126,7 @@ func ParseAll(lines []string, o Options) (entries []Entry, rejected []Rejected) 
 			entry.Protocol = o.Protocol
 		}
 		if entry.Protocol == controlplanev1.Proxy_PROTOCOL_SOCKS5 && !entry.Credential.IsZero() && entry.Credential.Password() == "" {
-			reject("has an empty password (allowed: with SOCKS5, 1 to 255 bytes)")
+			reject("has an empty password; SOCKS5 requires 1 to 255 bytes")
 			continue
 		}
 		if err := entry.Check(o.Allow...); err != nil {
@@ -135,7 +135,7 @@ func ParseAll(lines []string, o Options) (entries []Entry, rejected []Rejected) 
 		}
 		id := identity{entry.Protocol, entry.Host, entry.Port, entry.Credential.Username()}
 		if line, again := first[id]; again {
-			reject(fmt.Sprintf("is the proxy of line %d again", line))
+			reject(fmt.Sprintf("duplicates line %d", line))
 			continue
 		}
 		first[id] = i + 1
@@ -156,18 +156,18 @@ func strip(line string) string {
 	return strings.Trim(line, " \t\r")
 }
 
-const spellings = "[scheme://][user:pass@]host:port or host:port:user:pass, an IPv6 address in brackets"
+const spellings = "[scheme://][user:pass@]host:port or host:port:user:pass, with IPv6 addresses in brackets"
 
 // ParseLine reads one proxy. Credentials are refused unless inline. The error
 // continues "line N: " or a key, and holds nothing of the line.
 func ParseLine(line string, inline bool) (Entry, error) {
 	switch {
 	case len(line) > MaxLine:
-		return Entry{}, fmt.Errorf("has %d bytes (allowed: at most %d)", len(line), MaxLine)
+		return Entry{}, fmt.Errorf("must be at most %d bytes, got %d", MaxLine, len(line))
 	case !utf8.ValidString(line):
 		return Entry{}, errors.New("is not valid UTF-8")
 	case strings.ContainsFunc(line, func(r rune) bool { return r <= ' ' || r == 0x7f }):
-		return Entry{}, errors.New("has a blank or a control character inside (allowed: " + spellings + ")")
+		return Entry{}, errors.New("contains whitespace or a control character (expected " + spellings + ")")
 	}
 	var e Entry
 	rest := line
@@ -180,7 +180,7 @@ func ParseLine(line string, inline bool) (Entry, error) {
 		case "socks5", "socks5h":
 			e.Protocol = controlplanev1.Proxy_PROTOCOL_SOCKS5
 		default:
-			return Entry{}, errors.New("has a scheme that is not known (allowed: http, https, socks5, socks5h)")
+			return Entry{}, errors.New("has an unsupported scheme (expected http, https, socks5 or socks5h)")
 		}
 		rest = after
 	}
@@ -190,12 +190,12 @@ func ParseLine(line string, inline bool) (Entry, error) {
 		return e, err
 	}
 	if !inline {
-		return Entry{}, errors.New("has credentials: use secretRef")
+		return Entry{}, errors.New("has credentials: use secretRef, or a file or http source")
 	}
 	if p.encoded {
 		for _, part := range []*string{&p.username, &p.password} {
 			if *part, err = url.PathUnescape(*part); err != nil {
-				return Entry{}, errors.New("has a % that begins no %XX in its credentials (allowed: %25 for one)")
+				return Entry{}, errors.New("has invalid percent-encoding in its credentials; write % as %25")
 			}
 		}
 	}
@@ -238,8 +238,8 @@ func hostPort(s string) (string, uint16, error) {
 	if err != nil {
 		var m *target.Malformed
 		if errors.As(err, &m) {
-			why, _, _ := strings.Cut(m.Why, ": allowed is") // of a target, which is less than a line may be
-			return "", 0, fmt.Errorf("%s (allowed: %s)", why, spellings)
+			why, _, _ := strings.Cut(m.Why, "; expected") // of a target, which is less than a line may be
+			return "", 0, fmt.Errorf("%s (expected %s)", why, spellings)
 		}
 		return "", 0, err
 	}

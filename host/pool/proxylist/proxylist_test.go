@@ -82,7 +82,7 @@ func TestBadLines(t *testing.T) {
 		{"[2001:db8::1%eth0]:80", "zone"},
 		{"[192.0.2.1]:80", "brackets"},
 		{"[h]:80", "brackets"},
-		{"[::1:80", "no ]"},
+		{"[::1:80", "closing ]"},
 		{"127.1:80", "IPv4"},
 		{"0177.0.0.1:80", "IPv4"},
 		{"2130706433:80", "IPv4"},
@@ -100,15 +100,15 @@ func TestBadLines(t *testing.T) {
 		{"://h:80", "scheme"},
 		{"http://h:80/path", "port from 1 to 65535"},
 		{"http://h:80?x", "port from 1 to 65535"},
-		{"h :80", "blank"},
-		{"h:80 u p", "blank"},
+		{"h :80", "whitespace"},
+		{"h:80 u p", "whitespace"},
 		{"h:80\x00", "control"},
 		{"h:80\xff", "UTF-8"},
 		{":p@h:80", "empty username"},
 		{"@h:80", "empty username"},
 		{"h:80::p", "empty username"},
-		{"u%zz:p@h:80", "%XX"},
-		{"u:p%@h:80", "%XX"},
+		{"u%zz:p@h:80", "percent-encoding"},
+		{"u:p%@h:80", "percent-encoding"},
 		{"u%0a:p@h:80", "control"},
 		{"u:p%00@h:80", "control"},
 		{"u:p%ff@h:80", "UTF-8"},
@@ -129,7 +129,7 @@ func TestBadLines(t *testing.T) {
 func TestCredentialsOnlyInline(t *testing.T) {
 	for _, line := range []string{"u:p@h:80", "h:80:u:p", "socks5://u:p@h:80", "u@h:80"} {
 		_, rejected := Parse("h:1\n"+line, Options{})
-		if len(rejected) != 1 || rejected[0].String() != "line 2: has credentials: use secretRef" {
+		if len(rejected) != 1 || rejected[0].String() != "line 2: has credentials: use secretRef, or a file or http source" {
 			t.Errorf("%s: %v", line, rejected)
 		}
 	}
@@ -157,12 +157,12 @@ func TestList(t *testing.T) {
 		reasons = append(reasons, r.String())
 	}
 	want = []string{
-		"line 6: has no port (allowed: " + spellings + ")",
-		"line 8: is the proxy of line 3 again",
-		"line 9: is the proxy of line 3 again",
-		"line 12: has an empty password (allowed: with SOCKS5, 1 to 255 bytes)",
-		"line 14: is at 127.0.0.1, which is loopback (allowed: with loopback in the upstream's allowAddresses)",
-		"line 16: is at 224.0.0.1, which is multicast (allowed: addresses of one machine)",
+		"line 6: has no port (expected " + spellings + ")",
+		"line 8: duplicates line 3",
+		"line 9: duplicates line 3",
+		"line 12: has an empty password; SOCKS5 requires 1 to 255 bytes",
+		"line 14: is denied: 127.0.0.1 is loopback; add loopback to the upstream's allowAddresses to permit it",
+		"line 16: is denied: 224.0.0.1 is multicast; a unicast address is required",
 	}
 	if !slices.Equal(reasons, want) {
 		t.Errorf("rejected are\n%s\nwant\n%s", strings.Join(reasons, "\n"), strings.Join(want, "\n"))

@@ -32,7 +32,7 @@ func TestOverAPool(t *testing.T) {
 		}
 		return r, text, &x
 	}
-	if r, text, _ := ask(annToken, "k0"); r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "no configuration") {
+	if r, text, _ := ask(annToken, "k0"); r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "no pool configuration") {
 		t.Errorf("before a configuration: %s %s", r.Status, text)
 	}
 	if _, err := p.Publish(t.Context(), "ada", &controlplanev1.PublishConfigRequest{Yaml: `

@@ -108,7 +108,7 @@ func (s *server) known(handle func(ctx context.Context, actor string, r *http.Re
 		}
 		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(a.message)
 		if err != nil {
-			s.refuse(w, r, fmt.Errorf("write the answer as JSON: %w", err))
+			s.refuse(w, r, fmt.Errorf("encode the JSON response: %w", err))
 			return
 		}
 		for name, value := range a.header {
@@ -127,7 +127,7 @@ type failure struct {
 
 func (f *failure) Error() string { return f.text }
 
-var errWho = &failure{http.StatusUnauthorized, "UNAUTHENTICATED", "the request has no bearer token that this host knows, and no client certificate that may do this"}
+var errWho = &failure{http.StatusUnauthorized, "UNAUTHENTICATED", "a valid bearer token or an authorized client certificate is required"}
 
 func (s *server) actor(r *http.Request) (string, error) {
 	if s.Certificate != nil {
@@ -160,7 +160,7 @@ func (s *server) extract(ctx context.Context, actor string, r *http.Request) (an
 		return answer{}, err
 	}
 	if req.IdempotencyKey != "" && req.IdempotencyKey != key {
-		return answer{}, refusal.Field("idempotency_key", "is another one than in the header Idempotency-Key: leave it out")
+		return answer{}, refusal.Field("idempotency_key", "differs from the Idempotency-Key header; omit it from the body")
 	}
 	req.IdempotencyKey = key
 	resp, err := s.Pool.Extract(ctx, actor, req)
@@ -177,10 +177,10 @@ func (s *server) extract(ctx context.Context, actor string, r *http.Request) (an
 // idempotencyKey is the key that a retry repeats: without one, a lost answer would
 // cost the proxies that were in it.
 func idempotencyKey(h http.Header) (string, error) {
-	const allowed = "allowed is one with 1 to 128 printable ASCII characters, new for each extraction and the same for its retries"
+	const allowed = "send one key of 1 to 128 printable ASCII characters, unique per extraction and reused for retries"
 	keys := h.Values("Idempotency-Key")
 	if len(keys) != 1 {
-		return "", refusal.Field("Idempotency-Key", "stands in %d headers: %s", len(keys), allowed)
+		return "", refusal.Field("Idempotency-Key", "appears in %d headers: %s", len(keys), allowed)
 	}
 	key := keys[0]
 	if key == "" || len(key) > maxKey || strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' }) {
@@ -192,19 +192,19 @@ func idempotencyKey(h http.Header) (string, error) {
 func body(r *http.Request) (*controlplanev1.ExtractRequest, error) {
 	if t := r.Header.Get("Content-Type"); t != "" {
 		if media, _, err := mime.ParseMediaType(t); err != nil || media != "application/json" {
-			return nil, &failure{http.StatusUnsupportedMediaType, "INVALID_ARGUMENT", "Content-Type is " + limits.Quote(t) + ": allowed is application/json"}
+			return nil, &failure{http.StatusUnsupportedMediaType, "INVALID_ARGUMENT", "Content-Type is " + limits.Quote(t) + "; expected application/json"}
 		}
 	}
 	raw, err := io.ReadAll(io.LimitReader(r.Body, maxBody+1))
 	switch {
 	case err != nil:
-		return nil, refusal.New(refusal.Invalid, "the body ends early")
+		return nil, refusal.New(refusal.Invalid, "the request body is truncated")
 	case len(raw) > maxBody:
-		return nil, &failure{http.StatusRequestEntityTooLarge, "INVALID_ARGUMENT", fmt.Sprintf("the body has more than %d bytes", maxBody)}
+		return nil, &failure{http.StatusRequestEntityTooLarge, "INVALID_ARGUMENT", fmt.Sprintf("the request body exceeds %d bytes", maxBody)}
 	}
 	req := new(controlplanev1.ExtractRequest)
 	if err := protojson.Unmarshal(raw, req); err != nil {
-		return nil, refusal.New(refusal.Invalid, "the body is no ExtractRequest as JSON: %s", brief(err))
+		return nil, refusal.New(refusal.Invalid, "the request body is not a valid JSON ExtractRequest: %s", brief(err))
 	}
 	return req, nil
 }
@@ -256,23 +256,23 @@ func (s *server) failed(r *http.Request, err error) (f failure, field string) {
 		return *known, ""
 	case errors.As(err, &refused):
 		if refused.Cause != nil {
-			s.Logger.Warn("request refused", "path", r.URL.Path, "error", refused.Text, "cause", refused.Cause)
+			s.Logger.Warn("request rejected", "path", r.URL.Path, "error", refused.Text, "cause", refused.Cause)
 		}
 		f = statuses[refused.Kind]
 		f.text = refused.Error()
 		return f, refused.Field
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return failure{http.StatusServiceUnavailable, "DEADLINE_EXCEEDED", "the request took too long; send it again with the same Idempotency-Key"}, ""
+		return failure{http.StatusServiceUnavailable, "DEADLINE_EXCEEDED", "the request timed out; retry with the same Idempotency-Key"}, ""
 	case errors.Is(err, store.ErrUnknown):
 		s.Logger.Error("a write was not confirmed", "path", r.URL.Path, "error", err)
-		return failure{http.StatusServiceUnavailable, "UNAVAILABLE", "outcome unknown: the write was sent and not confirmed; send the request again with the same Idempotency-Key"}, ""
+		return failure{http.StatusServiceUnavailable, "UNAVAILABLE", "outcome unknown: the write was sent but not confirmed; retry with the same Idempotency-Key"}, ""
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed),
 		errors.Is(err, store.ErrUnavailable), errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused):
-		s.Logger.Error("the store cannot be used", "path", r.URL.Path, "error", err)
-		return failure{http.StatusServiceUnavailable, "UNAVAILABLE", "the store cannot be used now; the host's log and status say why"}, ""
+		s.Logger.Error("store unavailable", "path", r.URL.Path, "error", err)
+		return failure{http.StatusServiceUnavailable, "UNAVAILABLE", "the store is unavailable; see the host's log and status"}, ""
 	}
 	s.Logger.Error("request failed", "path", r.URL.Path, "error", err)
-	return failure{http.StatusInternalServerError, "INTERNAL", "the host failed; its log says why"}, ""
+	return failure{http.StatusInternalServerError, "INTERNAL", "internal error; see the host's log"}, ""
 }
 
 // refuse answers with an error, as the command line prints errors: a code of gRPC,
@@ -298,6 +298,6 @@ func (s *server) write(w http.ResponseWriter, status int, raw []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	if _, err := w.Write(append(raw, '\n')); err != nil {
-		s.Logger.Debug("the caller is gone before its answer", "error", err)
+		s.Logger.Debug("client disconnected before the response was sent", "error", err)
 	}
 }

@@ -254,23 +254,23 @@ func TestBadRequests(t *testing.T) {
 		status     int
 		says       string
 	}{
-		{"no key", oneProxy, nil, 400, "stands in 0 headers"},
+		{"no key", oneProxy, nil, 400, "appears in 0 headers"},
 		{"an empty key", oneProxy, []string{key, ""}, 400, "is empty"},
-		{"two keys", oneProxy, []string{key, "a", key, "b"}, 400, "stands in 2 headers"},
+		{"two keys", oneProxy, []string{key, "a", key, "b"}, 400, "appears in 2 headers"},
 		{"a key too long", oneProxy, []string{key, long + "k"}, 400, "1 to 128"},
 		{"a key that is not ASCII", oneProxy, []string{key, "clé"}, 400, "ASCII"},
-		{"another key inside", `{"idempotency_key": "b", "upstream": "u", "count": 1}`, []string{key, "a"}, 400, "another one"},
-		{"no body", "", []string{key, "a"}, 400, "no ExtractRequest"},
-		{"no JSON", "count=1", []string{key, "a"}, 400, "no ExtractRequest"},
-		{"an array", "[]", []string{key, "a"}, 400, "no ExtractRequest"},
+		{"another key inside", `{"idempotency_key": "b", "upstream": "u", "count": 1}`, []string{key, "a"}, 400, "differs from the Idempotency-Key"},
+		{"no body", "", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
+		{"no JSON", "count=1", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
+		{"an array", "[]", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
 		{"an unknown field", `{"counts": 1}`, []string{key, "a"}, 400, "counts"},
 		{"a field twice", `{"count": 1, "count": 2}`, []string{key, "a"}, 400, "count"},
 		{"a wrong type", `{"count": "many"}`, []string{key, "a"}, 400, "count"},
 		{"a negative number", `{"count": -1}`, []string{key, "a"}, 400, "count"},
 		{"an unknown enum", `{"protocol": "PROTOCOL_SMTP"}`, []string{key, "a"}, 400, "protocol"},
-		{"more behind", oneProxy + "{}", []string{key, "a"}, 400, "no ExtractRequest"},
-		{"not UTF-8", "{\"upstream\": \"\xff\"}", []string{key, "a"}, 400, "no ExtractRequest"},
-		{"deep", strings.Repeat(`{"labels":`, 20_000/10) + "1", []string{key, "a"}, 400, "no ExtractRequest"},
+		{"more behind", oneProxy + "{}", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
+		{"not UTF-8", "{\"upstream\": \"\xff\"}", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
+		{"deep", strings.Repeat(`{"labels":`, 20_000/10) + "1", []string{key, "a"}, 400, "not a valid JSON ExtractRequest"},
 		{"a long name", `{"` + strings.Repeat("n", 10_000) + `": 1}`, []string{key, "a"}, 400, "…"},
 		{"a form", oneProxy, []string{key, "a", "Content-Type", "application/x-www-form-urlencoded"}, 415, "application/json"},
 		{"a bad type", oneProxy, []string{key, "a", "Content-Type", "json;;"}, 415, "application/json"},
@@ -322,7 +322,7 @@ func TestErrors(t *testing.T) {
 		{fmt.Errorf("%w: %w", store.ErrUnknown, secret), 503, "UNAVAILABLE", "outcome unknown"},
 		{fmt.Errorf("%w: %w", store.ErrUnavailable, secret), 503, "UNAVAILABLE", "store"},
 		{fmt.Errorf("%w: %w", store.ErrReadOnly, secret), 503, "UNAVAILABLE", "store"},
-		{secret, 500, "INTERNAL", "the host failed"},
+		{secret, 500, "INTERNAL", "internal error"},
 	} {
 		s.pool.err = c.err
 		for _, path := range []string{"POST /v1/extractions", "GET /v1/extractions/x", "GET /v1/availability"} {
@@ -351,7 +351,7 @@ func TestErrors(t *testing.T) {
 func TestSlowPool(t *testing.T) {
 	s := serve(t, func(o *Options) { o.Timeout = 20 * time.Millisecond })
 	s.pool.wait = true
-	if resp, text := s.ask(t, "POST", "/v1/extractions", oneProxy, key, "k", auth, "Bearer "+annToken); resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "too long") {
+	if resp, text := s.ask(t, "POST", "/v1/extractions", oneProxy, key, "k", auth, "Bearer "+annToken); resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "timed out") {
 		t.Errorf("%s %s", resp.Status, text)
 	}
 }

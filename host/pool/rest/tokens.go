@@ -101,7 +101,7 @@ func (t *Tokens) current() []token {
 	switch {
 	case err != nil && err.Error() != t.failed:
 		t.failed = err.Error()
-		t.report(fmt.Errorf("tokens: %w; those that were read before go on", err))
+		t.report(fmt.Errorf("tokens: %w; keeping the previous tokens", err))
 	case err == nil && t.failed != "":
 		t.failed = ""
 		t.report(nil)
@@ -142,17 +142,17 @@ func parseTokens(text []byte) (all []token, err error) {
 		name, digits, ok := strings.Cut(s, ":")
 		raw, err := hex.DecodeString(digits)
 		if !ok || limits.Name(name) != nil || err != nil || len(raw) != sha256.Size {
-			refuse("is not name:sha256-hex (allowed: a name of A-Z, a-z, 0-9 and ._-, and the 64 hex digits of the token's SHA-256)")
+			refuse("must be name:sha256-hex (a name of A-Z, a-z, 0-9 and ._-, then the token's SHA-256 as 64 hex digits)")
 			continue
 		}
 		next := token{name: name, digest: [sha256.Size]byte(raw)}
 		switch {
 		case names[name] != 0:
-			refuse("has the name of line %d", names[name])
+			refuse("duplicates the name on line %d", names[name])
 		case digests[next.digest] != 0:
-			refuse("has the token of line %d", digests[next.digest])
+			refuse("duplicates the token on line %d", digests[next.digest])
 		case len(all) == MaxTokens:
-			refuse("is one more than %d tokens", MaxTokens)
+			refuse("exceeds the limit of %d tokens", MaxTokens)
 			return nil, errors.Join(wrong...)
 		}
 		names[name], digests[next.digest] = i+1, i+1

@@ -28,20 +28,20 @@ func TestTokenFiles(t *testing.T) {
 		{"one", good, 0o600, ""},
 		{"none", "# nobody\n\n", 0o400, ""},
 		{"full", many(MaxTokens), 0o600, ""},
-		{"overfull", many(MaxTokens + 1), 0o600, fmt.Sprintf("line %d: is one more", MaxTokens+1)},
+		{"overfull", many(MaxTokens + 1), 0o600, fmt.Sprintf("line %d: exceeds the limit", MaxTokens+1)},
 		{"readable", good, 0o640, "chmod 600"},
-		{"plain", "ann:" + annToken, 0o600, "line 1: is not name:sha256-hex"},
-		{"alone", annToken, 0o600, "line 1: is not name:sha256-hex"},
-		{"short", good[:len(good)-1], 0o600, "line 1: is not"},
-		{"long", good + "0", 0o600, "line 1: is not"},
-		{"no name", good[3:], 0o600, "line 1: is not"},
-		{"bad name", "a b:" + digest(annToken), 0o600, "line 1: is not"},
-		{"blank", good + " ", 0o600, "line 1: is not"},
-		{"indented", " " + good, 0o600, "line 1: is not"},
-		{"twice", good + "\n#\nann:" + digest(bobToken), 0o600, "line 3: has the name of line 1"},
-		{"shared", good + "\nbob:" + digest(annToken), 0o600, "line 2: has the token of line 1"},
-		{"all at once", "x\n" + good + "\ny", 0o600, "line 3: is not"},
-		{"huge", strings.Repeat("#\n", maxTokenFile/2+1), 0o600, "more than"},
+		{"plain", "ann:" + annToken, 0o600, "line 1: must be name:sha256-hex"},
+		{"alone", annToken, 0o600, "line 1: must be name:sha256-hex"},
+		{"short", good[:len(good)-1], 0o600, "line 1: must be"},
+		{"long", good + "0", 0o600, "line 1: must be"},
+		{"no name", good[3:], 0o600, "line 1: must be"},
+		{"bad name", "a b:" + digest(annToken), 0o600, "line 1: must be"},
+		{"blank", good + " ", 0o600, "line 1: must be"},
+		{"indented", " " + good, 0o600, "line 1: must be"},
+		{"twice", good + "\n#\nann:" + digest(bobToken), 0o600, "line 3: duplicates the name on line 1"},
+		{"shared", good + "\nbob:" + digest(annToken), 0o600, "line 2: duplicates the token on line 1"},
+		{"all at once", "x\n" + good + "\ny", 0o600, "line 3: must be"},
+		{"huge", strings.Repeat("#\n", maxTokenFile/2+1), 0o600, "exceeds"},
 	} {
 		path := filepath.Join(dir, c.name)
 		writeTokens(t, path, c.text, c.mode)
@@ -90,7 +90,7 @@ func TestTokensChange(t *testing.T) {
 		now = now.Add(lookAgain)
 		want("a bad file", "", "bob")
 	}
-	if len(said) != 1 || !strings.Contains(said[0].Error(), "go on") {
+	if len(said) != 1 || !strings.Contains(said[0].Error(), "keeping the previous tokens") {
 		t.Errorf("said of a bad file: %v", said)
 	}
 	if err := os.Remove(path); err != nil {

@@ -14,7 +14,7 @@ const EnvPrefix = "PROXY_POOL_SECRET_"
 
 const (
 	refLen     = 512
-	refAllowed = "(allowed: file:<name below the host's directory of secrets>, or env:" + EnvPrefix + "<NAME>)"
+	refAllowed = "(expected file:<path inside pool.secrets_dir> or env:" + EnvPrefix + "<NAME>)"
 )
 
 // Ref names a secret of the host: a file, or a variable.
@@ -34,13 +34,13 @@ func ParseRef(s string) (Ref, error) {
 	kind, name, _ := strings.Cut(s, ":")
 	switch {
 	case len(s) > refLen:
-		return Ref{}, fmt.Errorf("has %d bytes (allowed: at most %d)", len(s), refLen)
+		return Ref{}, fmt.Errorf("must be at most %d bytes, got %d", refLen, len(s))
 	case kind == "file" && limits.Text(name, refLen) == nil && filepath.IsLocal(name) && filepath.ToSlash(filepath.Clean(name)) == name && name != ".":
 		return Ref{File: name}, nil
 	case kind == "env" && strings.HasPrefix(name, EnvPrefix) && len(name) > len(EnvPrefix) && !strings.ContainsFunc(name, notOfVariable):
 		return Ref{Env: name}, nil
 	}
-	return Ref{}, fmt.Errorf("is no reference to a secret %s", refAllowed) // not quoted: it may be the secret itself
+	return Ref{}, fmt.Errorf("is not a valid secret reference %s", refAllowed) // not quoted: it may be the secret itself
 }
 
 func notOfVariable(r rune) bool {

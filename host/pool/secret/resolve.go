@@ -52,7 +52,7 @@ func (r *Resolver) text(ref Ref) (string, error) {
 		return text, nil
 	}
 	if r.dir == "" {
-		return "", errors.New("is a file, and this host has no directory of secrets: set pool.secrets_dir")
+		return "", errors.New("requires a secrets directory on this host; set pool.secrets_dir")
 	}
 	text, err := ReadPrivate(r.dir, ref.File, maxFile)
 	return string(text), err
@@ -84,21 +84,21 @@ func read(dir, name string, max int64, private bool) ([]byte, error) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("cannot be looked at: %w", reasonOf(err))
+		return nil, fmt.Errorf("cannot be inspected: %w", reasonOf(err))
 	case !info.Mode().IsRegular():
 		return nil, errors.New("is not a regular file")
 	case private && info.Mode().Perm()&0o077 != 0:
-		return nil, fmt.Errorf("has mode %04o, others than its owner must have no access: chmod 600", info.Mode().Perm())
+		return nil, fmt.Errorf("has mode %04o but must be accessible only to its owner; run chmod 600", info.Mode().Perm())
 	}
 	text, err := io.ReadAll(io.LimitReader(f, max+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("cannot be read: %w", reasonOf(err))
 	case int64(len(text)) > max:
-		return nil, fmt.Errorf("has more than %d bytes", max)
+		return nil, fmt.Errorf("exceeds %d bytes", max)
 	}
 	if after, err := f.Stat(); err != nil || after.Size() != int64(len(text)) || !after.ModTime().Equal(info.ModTime()) {
-		return nil, errors.New("changed while it was read: replace it by renaming a new file over it")
+		return nil, errors.New("changed while being read; replace it atomically by renaming a new file over it")
 	}
 	return text, nil
 }
@@ -117,7 +117,7 @@ func ParseCredential(text string) (Credential, error) {
 	line := strings.TrimRight(text, "\r\n")
 	username, password, ok := strings.Cut(line, ":")
 	if !ok || strings.ContainsAny(line, "\r\n") {
-		return Credential{}, errors.New("does not hold one line with username:password")
+		return Credential{}, errors.New("must contain a single username:password line")
 	}
 	return NewCredential(username, password)
 }

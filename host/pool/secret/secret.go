@@ -36,13 +36,13 @@ func NewCredential(username, password string) (Credential, error) {
 	for _, part := range []struct{ name, text string }{{"username", username}, {"password", password}} {
 		switch {
 		case len(part.text) > MaxPart:
-			return Credential{}, fmt.Errorf("has a %s of %d bytes (allowed: at most %d)", part.name, len(part.text), MaxPart)
+			return Credential{}, fmt.Errorf("has a %s of %d bytes (maximum %d)", part.name, len(part.text), MaxPart)
 		case !utf8.ValidString(part.text) || strings.ContainsFunc(part.text, func(r rune) bool { return r < ' ' || r == 0x7f }):
-			return Credential{}, fmt.Errorf("has a %s with control characters or bytes that are not UTF-8 (allowed: text)", part.name)
+			return Credential{}, fmt.Errorf("has a %s with control characters or invalid UTF-8", part.name)
 		}
 	}
 	if username == "" {
-		return Credential{}, errors.New("has an empty username (allowed: 1 to 255 bytes)")
+		return Credential{}, errors.New("has an empty username (expected 1 to 255 bytes)")
 	}
 	held := &parts{username, password}
 	return Credential{&held}, nil

@@ -37,7 +37,7 @@ func GenerateKey() string {
 func ParseKey(text string) (Key, error) {
 	raw, err := hex.DecodeString(strings.TrimRight(text, "\r\n"))
 	if err != nil || len(raw) != sha256.Size {
-		return Key{}, errors.New("does not hold 64 hex digits")
+		return Key{}, errors.New("must contain 64 hex digits")
 	}
 	key := (*[sha256.Size]byte)(raw)
 	return Key{raw: &key}, nil

@@ -29,7 +29,7 @@ func NewClient() *http.Client {
 		}
 		switch class := target.ClassOf(to.Addr()); class {
 		case target.Metadata, target.LinkLocal, target.Multicast, target.Reserved:
-			return fmt.Errorf("its server is at a %s address, which is not allowed", class)
+			return fmt.Errorf("the server has a %s address, which is not allowed", class)
 		}
 		return nil
 	}}
@@ -58,7 +58,7 @@ func NewClient() *http.Client {
 func (r *reader) fetch(ctx context.Context) (text []byte, etag string, same bool, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.source.URL, nil)
 	if err != nil {
-		return nil, "", false, errors.New("the list has no URL that can be fetched")
+		return nil, "", false, errors.New("invalid list URL")
 	}
 	request.Header.Set("Accept", "text/plain, application/json;q=0.9, */*;q=0.1")
 	if r.etag != "" && r.last != nil {
@@ -66,21 +66,21 @@ func (r *reader) fetch(ctx context.Context) (text []byte, etag string, same bool
 	}
 	answer, err := r.client.Do(request)
 	if err != nil {
-		return nil, "", false, fmt.Errorf("the list's server cannot be asked: %w", reasonOf(err))
+		return nil, "", false, fmt.Errorf("cannot fetch the list: %w", reasonOf(err))
 	}
 	defer func() { _ = answer.Body.Close() }()
 	switch {
 	case answer.StatusCode == http.StatusNotModified && r.etag != "" && r.last != nil:
 		return nil, r.etag, true, nil
 	case answer.StatusCode != http.StatusOK:
-		return nil, "", false, fmt.Errorf("the list's server answers with status %d", answer.StatusCode)
+		return nil, "", false, fmt.Errorf("the list server returned status %d", answer.StatusCode)
 	}
 	text, err = io.ReadAll(io.LimitReader(answer.Body, MaxBytes+1))
 	switch {
 	case err != nil:
-		return nil, "", false, fmt.Errorf("the list's server ends its answer early: %w", reasonOf(err))
+		return nil, "", false, fmt.Errorf("the list response is truncated: %w", reasonOf(err))
 	case len(text) > MaxBytes:
-		return nil, "", false, fmt.Errorf("the list has more than %d bytes", MaxBytes)
+		return nil, "", false, fmt.Errorf("the list exceeds %d bytes", MaxBytes)
 	}
 	return text, answer.Header.Get("ETag"), false, nil
 }

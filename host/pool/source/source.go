@@ -62,7 +62,7 @@ type reader struct {
 
 // errNone is a list without a proxy. It is a failure: servers of lists answer so
 // when they have a trouble of their own.
-var errNone = errors.New("has no proxy that can be used: the last good list stays; to take proxies away, disable the upstream")
+var errNone = errors.New("has no usable proxy; keeping the last good list (to stop using its proxies, disable the upstream)")
 
 // read reads the source once. The error holds nothing of the list, and nothing of
 // an URL, which may hold a token.
@@ -82,7 +82,7 @@ func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag stri
 		return list, "", err
 	case poolconfig.File:
 		if r.dir == "" {
-			return nil, "", errors.New("the list is a file, and this host has no directory of lists: set pool.lists_dir")
+			return nil, "", errors.New("file sources require a lists directory on this host; set pool.lists_dir")
 		}
 		if text, err = secret.ReadBelow(r.dir, r.source.Path, MaxBytes); err != nil {
 			return nil, "", fmt.Errorf("the list %w", err)
@@ -115,7 +115,7 @@ func (r *reader) lines(text []byte) ([]string, error) {
 	if r.source.Format == poolconfig.JSON {
 		var lines []string
 		if err := json.Unmarshal([]byte(body), &lines); err != nil || lines == nil {
-			return nil, errors.New("the list is no JSON array of strings")
+			return nil, errors.New("the list is not a JSON array of strings")
 		}
 		return lines, nil
 	}

@@ -82,13 +82,13 @@ func TestFile(t *testing.T) {
 		{"lines", poolconfig.Lines, "http://h:1 http://h:2+u -3 -5"},
 		{"json", poolconfig.JSON, "http://h:1 http://h:2+u -3"},
 		{"full", poolconfig.Lines, "http://h:1"},
-		{"object", poolconfig.JSON, "!no JSON array of strings"},
-		{"null", poolconfig.JSON, "!no JSON array of strings"},
-		{"numbers", poolconfig.JSON, "!no JSON array of strings"},
-		{"lines", poolconfig.JSON, "!no JSON array of strings"},
-		{"empty", poolconfig.Lines, "!has no proxy"},
+		{"object", poolconfig.JSON, "!not a JSON array of strings"},
+		{"null", poolconfig.JSON, "!not a JSON array of strings"},
+		{"numbers", poolconfig.JSON, "!not a JSON array of strings"},
+		{"lines", poolconfig.JSON, "!not a JSON array of strings"},
+		{"empty", poolconfig.Lines, "!has no usable proxy"},
 		{"bad", poolconfig.Lines, "!line 1: has no port"},
-		{"huge", poolconfig.Lines, "!more than 16777216 bytes"},
+		{"huge", poolconfig.Lines, "!exceeds 16777216 bytes"},
 		{"none", poolconfig.Lines, "!no such file"},
 		{"out", poolconfig.Lines, "!escapes"},
 		{".", poolconfig.Lines, "!not a regular file"},
@@ -181,15 +181,15 @@ func TestHTTP(t *testing.T) {
 	for _, c := range []struct{ url, want string }{
 		{s.URL + "/list?token=" + planted, "http://h:1 http://h:2+u"},
 		{s.URL + "/moved?token=" + planted, "http://h:1 http://h:2+u"},
-		{s.URL + "/500?token=" + planted, "!answers with status 500"},
-		{s.URL + "/304?token=" + planted, "!answers with status 304"},
-		{s.URL + "/huge?token=" + planted, "!more than 16777216 bytes"},
-		{s.URL + "/short?token=" + planted, "!ends its answer early"},
+		{s.URL + "/500?token=" + planted, "!returned status 500"},
+		{s.URL + "/304?token=" + planted, "!returned status 304"},
+		{s.URL + "/huge?token=" + planted, "!exceeds 16777216 bytes"},
+		{s.URL + "/short?token=" + planted, "!response is truncated"},
 		{s.URL + "/loop?token=" + planted, "!redirects more than 3 times"},
 		{s.URL + "/away?token=" + planted, "!redirects to another host"},
 		{s.URL + "/metadata?token=" + planted, "!redirects to another host"},
-		{s.URL + "/empty?token=" + planted, "!has no proxy"},
-		{gone.URL + "/?token=" + planted, "!cannot be asked: dial tcp"},
+		{s.URL + "/empty?token=" + planted, "!has no usable proxy"},
+		{gone.URL + "/?token=" + planted, "!cannot fetch the list: dial tcp"},
 		{"http://169.254.169.254/" + planted, "!metadata address"},
 		{"http://[fe80::1]/" + planted, "!link-local address"},
 	} {
@@ -302,7 +302,7 @@ func TestLastGoodListStays(t *testing.T) {
 		want("after the interval", "u: http://h:1 http://h:2")
 		write("\n# nothing\n")
 		time.Sleep(106 * time.Second)
-		if got := heard(); !strings.Contains(got, "has no proxy") || strings.Contains(got, "u:") {
+		if got := heard(); !strings.Contains(got, "has no usable proxy") || strings.Contains(got, "u:") {
 			t.Errorf("an empty list: %s", got)
 		}
 		if err := os.Remove(filepath.Join(dir, "list")); err != nil {

@@ -80,10 +80,10 @@ func New(p Pool, o Options) *Supplier {
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
 	o.Sources.Report = func(st source.Status) {
 		if st.Problem != "" {
-			s.log.Warn("a source of proxies cannot be read: its last good list stays", "upstream", st.Upstream, "problem", st.Problem, "since", st.Since.UTC().Format(time.RFC3339))
+			s.log.Warn("cannot read proxy source; keeping the last good list", "upstream", st.Upstream, "problem", st.Problem, "since", st.Since.UTC().Format(time.RFC3339))
 			return
 		}
-		s.log.Info("a source of proxies can be read again", "upstream", st.Upstream, "proxies", st.Entries)
+		s.log.Info("proxy source recovered", "upstream", st.Upstream, "proxies", st.Entries)
 	}
 	o.Sources.Changed = func(string, *source.List) {}
 	s.o = o
@@ -196,7 +196,7 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 // complain logs what goes wrong, unless it is that the host stops.
 func (s *Supplier) complain(ctx context.Context, what string, err error) {
 	if ctx.Err() == nil {
-		s.log.Warn("cannot "+what+", and tries again", "error", err)
+		s.log.Warn("cannot "+what+"; retrying", "error", err)
 	}
 }
 
@@ -230,7 +230,7 @@ func (s *Supplier) resolve(ctx context.Context) {
 	for _, u := range c.Upstreams {
 		if ref := u.SecretRef; ref != "" {
 			if wrong[ref] != "" && wrong[ref] != s.wrong[ref] {
-				s.log.Warn("a secret cannot be read: what was read before stays", "problem", wrong[ref])
+				s.log.Warn("cannot read secret; keeping the previous value", "problem", wrong[ref])
 			}
 			if s.wrong[ref] = wrong[ref]; wrong[ref] == "" {
 				delete(s.wrong, ref)
@@ -262,7 +262,7 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 		return next
 	})
 	if err != nil {
-		s.complain(ctx, "agree on the versions of credentials", err)
+		s.complain(ctx, "synchronize credential versions", err)
 		return false
 	}
 	s.mu.Lock()
@@ -272,7 +272,7 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 		if h.version = numbers[ref]; stale[ref] {
 			h.version = 0
 			if h.upstream == "" {
-				s.wrong[ref] = fmt.Sprintf("secret %s is version %d elsewhere, and this host still has an earlier one: replace it here too", ref, numbers[ref])
+				s.wrong[ref] = fmt.Sprintf("secret %s is at version %d on another host; update this host's copy", ref, numbers[ref])
 			} else {
 				lists[h.upstream]++
 			}
@@ -280,7 +280,7 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 		s.held[ref] = h
 	}
 	for name, n := range lists {
-		s.wrong[name] = fmt.Sprintf("upstream %s: %d credentials of its list are newer ones on another host", name, n)
+		s.wrong[name] = fmt.Sprintf("upstream %s: another host has newer versions of %d credentials in its list", name, n)
 	}
 	return true
 }
@@ -320,7 +320,7 @@ func (s *Supplier) take(ctx context.Context, upstream string, list *source.List)
 	}
 }
 
-const noKey = "this host has no key for digests of credentials"
+const noKey = "this host has no credential digest key"
 
 // entries are the proxies of a list as the pool knows them, and their credentials.
 func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry) (listed []pool.Listed, found map[string]held) {
@@ -344,7 +344,7 @@ func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry) (liste
 	}
 	if dropped > 0 {
 		s.mu.Lock()
-		s.wrong[u.Name] = fmt.Sprintf("upstream %s: %d proxies of its list have credentials and are left out: %s", u.Name, dropped, noKey)
+		s.wrong[u.Name] = fmt.Sprintf("upstream %s: skipped %d listed proxies with credentials: %s", u.Name, dropped, noKey)
 		s.mu.Unlock()
 	}
 	return listed, found

@@ -203,7 +203,7 @@ func TestSupply(t *testing.T) {
 	c.until("replaced on a", "1=u:"+planted+"2@2", first(a))
 	c.until("not yet on b", "1=?@2", first(b))
 	c.until("and b says so", "1", func() string { return fmt.Sprint(len(b.Problems())) })
-	if text := b.Problems()[0]; !strings.Contains(text, "file:static is version 2 elsewhere") {
+	if text := b.Problems()[0]; !strings.Contains(text, "file:static is at version 2 on another host") {
 		t.Errorf("b says %s", text)
 	}
 	b.write(t, "static", "u:"+planted+"2\n")
@@ -309,7 +309,7 @@ func TestStoreAway(t *testing.T) {
 		t.Errorf("%d failures are left", f.fails)
 	}
 	f.mu.Unlock()
-	if !strings.Contains(h.said(), "tries again") {
+	if !strings.Contains(h.said(), "retrying") {
 		t.Errorf("the log says nothing of it: %s", h.said())
 	}
 }
@@ -362,7 +362,7 @@ func TestWithoutAKey(t *testing.T) {
 	c.until("without a key", "1=?@0 2=?@0 3=-@0", func() string { return c.passwords(h) })
 	c.until("and it says so", "2", func() string { return fmt.Sprint(len(h.Problems())) })
 	for _, p := range h.Problems() {
-		if !strings.Contains(p, "no key for digests") {
+		if !strings.Contains(p, "no credential digest key") {
 			t.Errorf("it says %s", p)
 		}
 	}

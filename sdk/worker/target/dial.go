@@ -64,7 +64,7 @@ func (p *Policy) Control(t Target) func(network, address string, c syscall.RawCo
 			return fmt.Errorf("the dialled address %.80q: %w", address, err)
 		}
 		if real.Port() != t.Port {
-			return &Refusal{What: address, Why: fmt.Sprintf("the port is not %d, which was asked for", t.Port)}
+			return &Refusal{What: address, Why: fmt.Sprintf("the port differs from the requested port %d", t.Port)}
 		}
 		a := real.Addr()
 		if t.Name != "" {

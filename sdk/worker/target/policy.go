@@ -15,7 +15,7 @@ import (
 // failure.
 type Refusal struct{ What, Why string }
 
-func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is refused: %s", r.What, r.Why) }
+func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is denied: %s", r.What, r.Why) }
 
 // Policy is a target policy of a routing. The zero value and nil allow every public
 // place on ports 80 and 443.
@@ -58,7 +58,7 @@ func Compile(p *controlplanev1.TargetPolicy, own Own) (*Policy, error) {
 	}
 	for i, port := range p.GetAllowPorts() {
 		if port == 0 || port > 65535 {
-			keep(fmt.Errorf("allow_ports[%d] is %d: allowed are 1 to 65535", i, port))
+			keep(fmt.Errorf("allow_ports[%d] must be between 1 and 65535, got %d", i, port))
 			continue
 		}
 		c.ports = append(c.ports, uint16(port))
@@ -87,10 +87,10 @@ func addPrefix(text string, to *[]netip.Prefix, field string, i int) error {
 		p, err = netip.PrefixFrom(a, a.BitLen()), nil
 	}
 	if err != nil {
-		return fmt.Errorf("%s[%d] is %.64q: allowed are an address and a network, as in 192.0.2.0/24", field, i, text)
+		return fmt.Errorf("%s[%d] must be an IP address or a CIDR range such as 192.0.2.0/24, got %.64q", field, i, text)
 	}
 	if p.Masked() != p {
-		return fmt.Errorf("%s[%d] is %.64q, which has bits after its first %d: is %s meant?", field, i, text, p.Bits(), p.Masked())
+		return fmt.Errorf("%s[%d] is %.64q, which has host bits set beyond /%d; did you mean %s?", field, i, text, p.Bits(), p.Masked())
 	}
 	if p.Addr().Is4In6() && p.Bits() >= 96 {
 		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
@@ -110,7 +110,7 @@ func (h *hosts) add(pattern string, addresses *[]netip.Prefix, field string, i i
 	suffix, wild := strings.CutPrefix(text, "*.")
 	_, _, why := parseHost(suffix)
 	if err := ingress.CheckHost(text); err != nil || why != "" {
-		return fmt.Errorf("%s[%d] is %.64q: allowed are a DNS name, *. with a name for all below it, and an address", field, i, pattern)
+		return fmt.Errorf("%s[%d] must be a DNS name, *.suffix or IP address, got %.64q", field, i, pattern)
 	}
 	if h.exact == nil {
 		h.exact, h.below = map[string]struct{}{}, map[string]struct{}{}
@@ -198,7 +198,7 @@ func (p *Policy) Check(t Target) error {
 	case t.Addr.IsValid():
 		return p.CheckAddr(t, t.Addr)
 	case p.restricted() && !p.allowHost.has(t.Name):
-		return &Refusal{What: t.Host(), Why: "it is not in allow_hosts, and as the upstream resolves it nobody knows whether its addresses are in allow_cidrs"}
+		return &Refusal{What: t.Host(), Why: "host is not in allowHosts, and allowCIDRs cannot be checked because the upstream proxy resolves the name"}
 	}
 	return nil
 }
@@ -210,19 +210,19 @@ func (p *Policy) restricted() bool { return !p.allowHost.empty() || len(p.allow)
 func (p *Policy) checkNamed(t Target) error {
 	switch {
 	case len(p.ports) == 0 && t.Port != 80 && t.Port != 443:
-		return &Refusal{What: t.String(), Why: "its port is not 80 or 443, which are allowed where allow_ports has none"}
+		return &Refusal{What: t.String(), Why: "only ports 80 and 443 are allowed unless allowPorts is set"}
 	case len(p.ports) > 0 && !slices.Contains(p.ports, t.Port):
-		return &Refusal{What: t.String(), Why: "its port is not in allow_ports"}
+		return &Refusal{What: t.String(), Why: "port is not in allowPorts"}
 	case t.Name == "":
 		return nil
 	case p.denyHost.has(t.Name):
-		return &Refusal{What: t.Name, Why: "it is in deny_hosts"}
+		return &Refusal{What: t.Name, Why: "host is in denyHosts"}
 	}
 	switch class := ClassOfName(t.Name); {
 	case class == Metadata && !p.exactly(t.Name):
-		return &Refusal{What: t.Name, Why: "it is a cloud's metadata service; to allow it set allow_private and name it in allow_hosts"}
+		return &Refusal{What: t.Name, Why: "cloud metadata service; to allow it, set allowPrivate and list it in allowHosts"}
 	case class != Public && !p.private:
-		return &Refusal{What: t.Name, Why: fmt.Sprintf("it is a %s name, and allow_private is not set", class)}
+		return &Refusal{What: t.Name, Why: fmt.Sprintf("%s hostname requires allowPrivate", class)}
 	}
 	return nil
 }
@@ -253,7 +253,7 @@ func (p *Policy) CheckAddr(t Target, a netip.Addr) error {
 		return err
 	}
 	if a.Zone() != "" {
-		return &Refusal{What: a.String(), Why: "it has a zone, which only this machine's own networks have"}
+		return &Refusal{What: a.String(), Why: "IPv6 zone identifiers are not allowed"}
 	}
 	inner, hidden := Embedded(a)
 	is := func(in []netip.Prefix) bool {
@@ -264,15 +264,15 @@ func (p *Policy) CheckAddr(t Target, a netip.Addr) error {
 	class := ClassOf(a)
 	switch {
 	case p.isOwn(a, t.Port) || hidden && p.isOwn(inner, t.Port):
-		return &Refusal{What: t.String(), Why: "this gateway itself listens there"}
+		return &Refusal{What: t.String(), Why: "the target is this gateway's own listener"}
 	case is(p.deny):
-		return &Refusal{What: a.String(), Why: "it is in deny_cidrs"}
+		return &Refusal{What: a.String(), Why: "address is in denyCIDRs"}
 	case class == Metadata && !(p.private && p.alone(a, inner)):
-		return &Refusal{What: a.String(), Why: "it is a cloud's metadata service; to allow it set allow_private and put the address alone into allow_cidrs"}
+		return &Refusal{What: a.String(), Why: "cloud metadata service; to allow it, set allowPrivate and list the exact address in allowCIDRs"}
 	case class != Public && !p.private:
-		return &Refusal{What: a.String(), Why: fmt.Sprintf("it is a %s address, and allow_private is not set", class)}
+		return &Refusal{What: a.String(), Why: fmt.Sprintf("%s address requires allowPrivate", class)}
 	case p.restricted() && !is(p.allow) && !(t.Name != "" && p.allowHost.has(t.Name)):
-		return &Refusal{What: t.Host(), Why: "neither its name is in allow_hosts nor its address in allow_cidrs"}
+		return &Refusal{What: t.Host(), Why: "target is in neither allowHosts nor allowCIDRs"}
 	}
 	return nil
 }
@@ -314,5 +314,5 @@ func CheckProxy(t Target, allowed ...Class) error {
 	if slices.Contains(allowed, class) {
 		return nil
 	}
-	return &Refusal{What: t.Host(), Why: fmt.Sprintf("it is a %s address, where no upstream proxy is unless that is allowed in words", class)}
+	return &Refusal{What: t.Host(), Why: fmt.Sprintf("upstream proxies on a %s address must be allowed explicitly", class)}
 }

@@ -62,32 +62,32 @@ func Parse(authority string, defaultPort uint16) (Target, error) {
 		text, colon := strings.CutPrefix(rest, ":")
 		switch {
 		case !closed:
-			return wrong("has no ] after its address")
+			return wrong("is missing the closing ]")
 		case !colon && rest != "":
-			return wrong("has something else than a port after its ]")
+			return wrong("has unexpected text after ]")
 		}
 		host, port = address, text
 	} else if strings.Contains(port, ":") {
-		return wrong("has more than one colon: an IPv6 address is written in brackets, as in [2001:db8::1]:443")
+		return wrong("has more than one colon; put IPv6 addresses in brackets, as in [2001:db8::1]:443")
 	}
 	t := Target{Port: defaultPort}
 	if port != "" {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 || len(port) > 5 {
-			return wrong("has no port from 1 to 65535 after its host")
+			return wrong("must have a port from 1 to 65535")
 		}
 		t.Port = uint16(n)
 	}
 	if t.Port == 0 {
-		return wrong("has no port: allowed is host:port")
+		return wrong("has no port; expected host:port")
 	}
 	if bracketed {
 		a, err := netip.ParseAddr(host)
 		switch {
 		case strings.Contains(host, "%"):
-			return wrong("has a zone, which means nothing to others")
+			return wrong("must not have an IPv6 zone")
 		case err != nil || !a.Is6():
-			return wrong("has no IPv6 address in its brackets")
+			return wrong("has an invalid IPv6 address in brackets")
 		}
 		t.Addr = a
 		return t, nil
@@ -104,7 +104,7 @@ func Parse(authority string, defaultPort uint16) (Target, error) {
 func ParseHost(host string) (Target, error) {
 	if a, err := netip.ParseAddr(host); err == nil && a.Is6() {
 		if a.Zone() != "" {
-			return Target{}, &Malformed{What: host, Why: "has a zone, which means nothing to others"}
+			return Target{}, &Malformed{What: host, Why: "must not have an IPv6 zone"}
 		}
 		return Target{Addr: a}, nil
 	}
@@ -122,7 +122,7 @@ func parseHost(host string) (name string, addr netip.Addr, why string) {
 		return "", addr, "has no host"
 	}
 	if len(host) > MaxName {
-		return "", addr, fmt.Sprintf("has a host of %d bytes: at most %d are allowed", len(host), MaxName)
+		return "", addr, fmt.Sprintf("has a host of %d bytes (maximum %d)", len(host), MaxName)
 	}
 	label, upper := 0, false
 	for i := 0; i <= len(host); i++ {
@@ -141,16 +141,16 @@ func parseHost(host string) (name string, addr netip.Addr, why string) {
 			upper = true
 		case c >= 'a' && c <= 'z', c >= '0' && c <= '9', c == '-', c == '_':
 		case c >= 0x80:
-			return "", addr, "has a host that is not ASCII: write it as in xn--bcher-kva.example"
+			return "", addr, "has a non-ASCII host; use Punycode, as in xn--bcher-kva.example"
 		default:
-			return "", addr, "has a host with something else in it than letters, digits, dots, - and _"
+			return "", addr, "has an invalid host; use only letters, digits, dots, - and _"
 		}
 		label++
 	}
 	if numeric(host[strings.LastIndexByte(host, '.')+1:]) {
 		a, err := netip.ParseAddr(host)
 		if err != nil {
-			return "", addr, "ends in a number and is no IPv4 address of four decimal numbers: other spellings are read differently by different programs"
+			return "", addr, "has an ambiguous numeric host; write IPv4 addresses as four decimal numbers"
 		}
 		return "", a, ""
 	}

@@ -48,7 +48,7 @@ func connect(conn net.Conn, p Proxy, to target.Target) (net.Conn, error) {
 			return conn, statusError(code)
 		}
 	}
-	return conn, protocolError("the proxy sends more than %d informational answers", maxInformational)
+	return conn, protocolError("the proxy sent more than %d informational responses", maxInformational)
 }
 
 func protocolError(format string, args ...any) *Error {
@@ -56,7 +56,7 @@ func protocolError(format string, args ...any) *Error {
 }
 
 // errLong ends an answer that is too long.
-var errLong = fmt.Errorf("the proxy's answer has more than %d bytes", MaxHeader)
+var errLong = fmt.Errorf("the proxy response exceeds %d bytes", MaxHeader)
 
 func answerError(err error) error {
 	var timeout net.Error
@@ -64,9 +64,9 @@ func answerError(err error) error {
 	case errors.Is(err, errLong):
 		return protocolError("%w", errLong)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, &timeout):
-		return fmt.Errorf("no answer to CONNECT: %w", err)
+		return fmt.Errorf("no response to CONNECT: %w", err)
 	}
-	return protocolError("the answer to CONNECT is not HTTP: %.80q", err.Error())
+	return protocolError("the CONNECT response is not HTTP: %.80q", err.Error())
 }
 
 // statusError judges a refused CONNECT. The phrase after the number is not shown: it is
@@ -75,12 +75,12 @@ func statusError(code int) *Error {
 	e := &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, Status: code}
 	switch code {
 	case http.StatusProxyAuthRequired:
-		e.Class, e.Err = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, errors.New("the proxy answers 407: it does not take these credentials")
+		e.Class, e.Err = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, errors.New("the proxy rejected the credentials with status 407")
 		return e
 	case http.StatusNotFound, http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		e.Target = true
 	}
-	e.Err = fmt.Errorf("the proxy answers CONNECT with %d", code)
+	e.Err = fmt.Errorf("the proxy rejected CONNECT with status %d", code)
 	return e
 }
 

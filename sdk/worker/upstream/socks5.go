@@ -23,7 +23,7 @@ const (
 	addressIPv6      = 4
 )
 
-var socksReplies = [...]string{"succeeded", "general failure", "not allowed by its rules", "network unreachable", "host unreachable",
+var socksReplies = [...]string{"succeeded", "general failure", "not allowed by ruleset", "network unreachable", "host unreachable",
 	"connection refused", "TTL expired", "command not supported", "address type not supported"}
 
 // socks5 asks a SOCKS5 proxy for a tunnel. Every answer has a length that is known
@@ -38,11 +38,11 @@ func socks5(conn net.Conn, p Proxy, to target.Target) error {
 		return err
 	}
 	var answer [4]byte
-	if err := read(conn, answer[:2], "no answer to its greeting"); err != nil {
+	if err := read(conn, answer[:2], "no response to the greeting"); err != nil {
 		return err
 	}
 	if answer[0] != socksVersion {
-		return protocolError("the answer to the greeting begins with %#02x, which is not SOCKS5", answer[0])
+		return protocolError("the greeting response begins with %#02x, which is not SOCKS5", answer[0])
 	}
 	switch method := answer[1]; {
 	case method == noAuthentication:
@@ -51,20 +51,20 @@ func socks5(conn net.Conn, p Proxy, to target.Target) error {
 			return err
 		}
 	case method == noneAcceptable && login:
-		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy takes neither a password nor nobody")}
+		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy accepts neither password nor anonymous authentication")}
 	case method == noneAcceptable:
-		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy wants credentials, and there are none")}
+		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy requires credentials, but none are configured")}
 	default:
 		return protocolError("the proxy chose authentication method %d, which was not offered", method)
 	}
 	if _, err := conn.Write(socksRequest(to)); err != nil {
 		return err
 	}
-	if err := read(conn, answer[:4], "no answer to CONNECT"); err != nil {
+	if err := read(conn, answer[:4], "no response to CONNECT"); err != nil {
 		return err
 	}
 	if answer[0] != socksVersion {
-		return protocolError("the answer to CONNECT begins with %#02x, which is not SOCKS5", answer[0])
+		return protocolError("the CONNECT response begins with %#02x, which is not SOCKS5", answer[0])
 	}
 	if reply := answer[1]; reply != 0 {
 		text := "unknown"
@@ -73,7 +73,7 @@ func socks5(conn net.Conn, p Proxy, to target.Target) error {
 		}
 		return &Error{
 			Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, Status: int(reply),
-			Target: reply == 1 || reply >= 3 && reply <= 6, Err: fmt.Errorf("the proxy answers CONNECT with reply %d (%s)", reply, text),
+			Target: reply == 1 || reply >= 3 && reply <= 6, Err: fmt.Errorf("the proxy rejected CONNECT with reply %d (%s)", reply, text),
 		}
 	}
 	return skipBound(conn, answer[3])
@@ -89,15 +89,15 @@ func logIn(conn net.Conn, p Proxy) error {
 		return err
 	}
 	var answer [2]byte
-	if err := read(conn, answer[:], "no answer to the credentials"); err != nil {
+	if err := read(conn, answer[:], "no authentication response"); err != nil {
 		return err
 	}
 	// Some servers put the protocol's version where RFC 1929 has the subnegotiation's.
 	if answer[0] != passwordVersion && answer[0] != socksVersion {
-		return protocolError("the answer to the credentials begins with %#02x, which is not RFC 1929", answer[0])
+		return protocolError("the authentication response begins with %#02x, which is not RFC 1929", answer[0])
 	}
 	if answer[1] != 0 {
-		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy does not take these credentials")}
+		return &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, Err: errors.New("the proxy rejected the credentials")}
 	}
 	return nil
 }
@@ -127,14 +127,14 @@ func skipBound(conn net.Conn, kind byte) error {
 	case addressIPv6:
 		length = 16
 	case addressName:
-		if err := read(conn, buf[:1], "no end of the answer to CONNECT"); err != nil {
+		if err := read(conn, buf[:1], "truncated CONNECT response"); err != nil {
 			return err
 		}
 		length = int(buf[0])
 	default:
-		return protocolError("the answer to CONNECT has address type %d, which SOCKS5 does not have", kind)
+		return protocolError("the CONNECT response has unknown SOCKS5 address type %d", kind)
 	}
-	return read(conn, buf[:length+2], "no end of the answer to CONNECT")
+	return read(conn, buf[:length+2], "truncated CONNECT response")
 }
 
 func read(conn net.Conn, p []byte, what string) error {

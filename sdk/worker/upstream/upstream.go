@@ -80,14 +80,14 @@ func Of(p *controlplanev1.Proxy, c *controlplanev1.Credential) (Proxy, error) {
 	switch p.GetProtocol() {
 	case controlplanev1.Proxy_PROTOCOL_HTTP, controlplanev1.Proxy_PROTOCOL_HTTPS, controlplanev1.Proxy_PROTOCOL_SOCKS5:
 	default:
-		return Proxy{}, fmt.Errorf("protocol is %s (%d): allowed are PROTOCOL_HTTP, PROTOCOL_HTTPS and PROTOCOL_SOCKS5", p.GetProtocol(), p.GetProtocol())
+		return Proxy{}, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got %s (%d)", p.GetProtocol(), p.GetProtocol())
 	}
 	to, err := target.ParseHost(p.GetHost())
 	if err != nil {
 		return Proxy{}, fmt.Errorf("host: %w", err)
 	}
 	if p.GetPort() == 0 || p.GetPort() > 65535 {
-		return Proxy{}, fmt.Errorf("port is %d: allowed are 1 to 65535", p.GetPort())
+		return Proxy{}, fmt.Errorf("port must be between 1 and 65535, got %d", p.GetPort())
 	}
 	out := Proxy{Protocol: p.GetProtocol(), Host: to.Host(), Port: uint16(p.GetPort()), Username: c.GetUsername(), Password: c.GetPassword()}
 	return out, out.checkCredentials()
@@ -100,10 +100,10 @@ func (p Proxy) checkCredentials() error {
 	case p.Username == "" && p.Password == "":
 	case p.Protocol == controlplanev1.Proxy_PROTOCOL_SOCKS5:
 		if p.Username == "" || len(p.Username) > maxSOCKS || len(p.Password) > maxSOCKS || p.Password == "" {
-			return errors.New("credential: for SOCKS5 user name and password have 1 to 255 bytes each")
+			return errors.New("credential: SOCKS5 username and password must each be 1 to 255 bytes")
 		}
 	case strings.Contains(p.Username, ":"):
-		return errors.New("credential: a user name for HTTP has no colon")
+		return errors.New("credential: an HTTP username must not contain a colon")
 	}
 	return nil
 }

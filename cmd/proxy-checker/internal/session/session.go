@@ -95,7 +95,7 @@ type result struct {
 }
 
 // errFatal ends the session.
-var errFatal = errors.New("no retry changes this")
+var errFatal = errors.New("non-retryable error")
 
 // New returns a session, which Run starts.
 func New(c Config) *Session {
@@ -183,7 +183,7 @@ func (s *Session) stay(ctx context.Context) error {
 		if time.Since(began) > mostWait {
 			wait = leastWait // it worked for a while
 		}
-		s.config.Log.Info("the control plane gives no tasks; it is asked again", "error", err, "in_about", wait)
+		s.config.Log.Info("task stream unavailable; retrying", "error", err, "in_about", wait)
 		s.at.Add(1)
 		select {
 		case <-time.After(wait/2 + rand.N(wait/2)):
@@ -257,7 +257,7 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 		return 0, verdict(err, true)
 	}
 	if resp.ProtocolVersion != protocol {
-		return 0, fmt.Errorf("%w: the control plane speaks protocol version %d, this checker %d", errFatal, resp.ProtocolVersion, protocol)
+		return 0, fmt.Errorf("%w: the control plane uses protocol version %d, this checker uses %d", errFatal, resp.ProtocolVersion, protocol)
 	}
 	s.Registrations.Add(1)
 	names := make([]string, len(probes))
@@ -307,7 +307,7 @@ func (s *Session) check(ctx context.Context, t *controlplanev1.CheckTask) *contr
 	o := &controlplanev1.HealthObservation{
 		TaskId: t.TaskId, LeaseToken: t.LeaseToken, ProxyId: t.ProxyId, Level: t.Level,
 		Result: controlplanev1.HealthObservation_RESULT_INCONCLUSIVE,
-		Detail: "the task's deadline was over when it arrived; do the clocks of this machine and of the control plane agree?",
+		Detail: "the task arrived after its deadline; check that the checker and control plane clocks are synchronized",
 	}
 	if t.Level == controlplanev1.CheckLevel_CHECK_LEVEL_TARGET {
 		o.RoutingName, o.TargetUrl = t.RoutingName, t.Url
@@ -364,7 +364,7 @@ func unknown(t *controlplanev1.CheckTask) string {
 		{"proxy.health", int32(t.GetProxy().GetHealth()), controlplanev1.Health_name},
 	} {
 		if _, known := f.names[f.value]; !known {
-			return fmt.Sprintf("the task's %s is %d, which this checker does not know: it is older than the control plane, update it", f.name, f.value)
+			return fmt.Sprintf("unsupported task %s %d; upgrade this checker to the control plane's version", f.name, f.value)
 		}
 	}
 	return ""
@@ -415,7 +415,7 @@ func (s *Session) send(ctx context.Context, batch []result) {
 					s.Reported.Add(1)
 				} else {
 					s.Refused.Add(1)
-					s.config.Log.Debug("an observation was refused", "task", r.TaskId, "reason", r.Reason)
+					s.config.Log.Debug("observation rejected", "task", r.TaskId, "reason", r.Reason)
 				}
 			}
 			return
@@ -428,7 +428,7 @@ func (s *Session) send(ctx context.Context, batch []result) {
 		gone := errors.Is(verdict(err, true), errFatal) && status.Code(err) != codes.FailedPrecondition
 		if gone || ctx.Err() != nil || time.Now().Add(wait).After(until) {
 			s.Lost.Add(int64(len(batch)))
-			s.config.Log.Warn("observations are lost: their tasks are checked again", "observations", len(batch), "error", err)
+			s.config.Log.Warn("observations dropped; their tasks will be rescheduled", "observations", len(batch), "error", err)
 			return
 		}
 		select {

@@ -67,7 +67,7 @@ func TestUnknownEnums(t *testing.T) {
 				}
 				o := s.check(t.Context(), bad)
 				if o.Result != controlplanev1.HealthObservation_RESULT_INCONCLUSIVE || o.Attempts != 0 || p.checks.Load() != 1 ||
-					!strings.Contains(o.Detail, fmt.Sprintf("%s is %d", path, n)) || o.TaskId != "t" || o.LeaseToken != "l" {
+					!strings.Contains(o.Detail, fmt.Sprintf("unsupported task %s %d", path, n)) || o.TaskId != "t" || o.LeaseToken != "l" {
 					t.Errorf("%s of %d: %v after %d checks", path, n, o, p.checks.Load())
 				}
 				tried++

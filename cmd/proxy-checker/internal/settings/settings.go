@@ -52,18 +52,18 @@ type given struct {
 func (g *given) command() startup.Command {
 	return startup.Command{
 		Name:     "proxy-checker",
-		About:    "checks upstream proxies, and endpoints of services, for a control plane.",
-		Identity: "checker and instance",
+		About:    "runs health checks on upstream proxies and service endpoints for a control plane.",
+		Identity: "checker and instance IDs",
 		Options: []startup.Option{
-			{Flag: "control-plane", Variable: "PROXY_POOL_CONTROL_PLANE_ADDRESS", Help: "address of the control plane, or several separated by commas", Value: &g.address},
-			{Flag: "checker-id", Variable: "PROXY_POOL_CHECKER_ID", Help: "logical checker; one process has it at a time", Value: &g.CheckerID},
-			{Flag: "instance-id", Variable: "PROXY_POOL_CHECKER_INSTANCE_ID", Help: "this process", Value: &g.InstanceID},
-			{Flag: "max-in-flight", Variable: "PROXY_POOL_CHECKER_MAX_IN_FLIGHT", Help: fmt.Sprintf("checks at once, 1 to %d (%d)", limits.CheckWindow, DefaultMaxInFlight), Value: &g.inFlight},
-			{Flag: "levels", Help: "what to check, of basic,egress,target (all)", Value: &g.levels},
-			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "file with settings in YAML", Value: &g.file},
-			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "address of /healthz, /readyz and /metrics (none)", Value: &g.AdminListen},
-			{Flag: "plugin-dir", Variable: "PROXY_POOL_CHECKER_PLUGIN_DIR", Help: "directory of probes that are files (none)", Value: &g.PluginDir},
-			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (info)", Value: &g.LogLevel},
+			{Flag: "control-plane", Variable: "PROXY_POOL_CONTROL_PLANE_ADDRESS", Help: "comma-separated control plane addresses (host:port)", Value: &g.address},
+			{Flag: "checker-id", Variable: "PROXY_POOL_CHECKER_ID", Help: "checker ID; must be unique among running checkers", Value: &g.CheckerID},
+			{Flag: "instance-id", Variable: "PROXY_POOL_CHECKER_INSTANCE_ID", Help: "ID of this process", Value: &g.InstanceID},
+			{Flag: "max-in-flight", Variable: "PROXY_POOL_CHECKER_MAX_IN_FLIGHT", Help: fmt.Sprintf("maximum concurrent checks, 1 to %d (default %d)", limits.CheckWindow, DefaultMaxInFlight), Value: &g.inFlight},
+			{Flag: "levels", Help: "comma-separated check levels: basic,egress,target (default all)", Value: &g.levels},
+			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "YAML configuration file", Value: &g.file},
+			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "listen address for /healthz, /readyz and /metrics (default off)", Value: &g.AdminListen},
+			{Flag: "plugin-dir", Variable: "PROXY_POOL_CHECKER_PLUGIN_DIR", Help: "directory of external probe plugins", Value: &g.PluginDir},
+			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (default info)", Value: &g.LogLevel},
 		},
 	}
 }
@@ -137,7 +137,7 @@ func (g *given) numbers() error {
 	if g.inFlight != "" {
 		n, err := strconv.Atoi(g.inFlight)
 		if err != nil || n < 1 || n > limits.CheckWindow {
-			return startup.Usagef("-max-in-flight is %.40q: allowed are 1 to %d", g.inFlight, limits.CheckWindow)
+			return startup.Usagef("-max-in-flight must be between 1 and %d, got %.40q", limits.CheckWindow, g.inFlight)
 		}
 		g.MaxInFlight = n
 	}
@@ -147,10 +147,10 @@ func (g *given) numbers() error {
 	for word := range strings.SplitSeq(g.levels, ",") {
 		level, ok := levelNames[strings.TrimSpace(word)]
 		if !ok {
-			return startup.Usagef("-levels has %.40q: allowed are basic, egress and target, separated by commas", word)
+			return startup.Usagef("-levels must be a comma-separated list of basic, egress and target, got %.40q", word)
 		}
 		if slices.Contains(g.Levels, level) {
-			return startup.Usagef("-levels has %s twice", strings.TrimSpace(word))
+			return startup.Usagef("-levels lists %s twice", strings.TrimSpace(word))
 		}
 		g.Levels = append(g.Levels, level)
 	}

@@ -74,11 +74,11 @@ func readPassword(file string) (string, error) {
 	line = bytes.TrimSuffix(line, []byte("\r"))
 	switch {
 	case len(line) == 0:
-		return "", fmt.Errorf("%s has no password in its first line", file)
+		return "", fmt.Errorf("%s has no password on its first line", file)
 	case len(line) > maxPassword:
-		return "", fmt.Errorf("%s has a password of %d bytes: at most %d are allowed", file, len(line), maxPassword)
+		return "", fmt.Errorf("%s has a password of %d bytes; the maximum is %d", file, len(line), maxPassword)
 	case len(bytes.TrimSpace(rest)) > 0:
-		return "", fmt.Errorf("%s has more than one line: the password is the first one alone", file)
+		return "", fmt.Errorf("%s has more than one line; it must contain only the password", file)
 	}
 	return string(line), nil
 }

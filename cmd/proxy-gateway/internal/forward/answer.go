@@ -82,7 +82,7 @@ func badRequest(err error) *refusal {
 	case errors.As(err, &malformed), errors.As(err, &wrongTarget):
 		return &refusal{status: http.StatusBadRequest, token: "http_request_error", why: err.Error(), close: true}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &refusal{status: http.StatusRequestTimeout, token: "http_request_error", why: "the request did not come to its end in time", close: true}
+		return &refusal{status: http.StatusRequestTimeout, token: "http_request_error", why: "timed out reading the request", close: true}
 	}
 	return &refusal{silent: true, close: true}
 }
@@ -94,7 +94,7 @@ func unavailable(why string) *refusal {
 
 // noView is the answer while nothing says what is led where.
 func noView() *refusal {
-	r := unavailable("the gateway has no valid snapshot of what to lead where")
+	r := unavailable("the gateway has no valid snapshot from the control plane")
 	r.token = "destination_unavailable"
 	return r
 }
@@ -125,12 +125,12 @@ func notConnected(err error) *refusal {
 	var e *upstream.Error
 	var refused *target.Refusal
 	class := fault.Class(err)
-	why := "the target is not reached: " + reason(class, err)
+	why := "cannot connect to the target: " + reason(class, err)
 	switch {
 	case errors.As(err, &e):
 		class = e.Class
-		if why = "the upstream proxy is not reached: "; e.Stage == upstream.Handshake {
-			why = "the upstream proxy's handshake fails: "
+		if why = "cannot connect to the upstream proxy: "; e.Stage == upstream.Handshake {
+			why = "upstream proxy handshake failed: "
 		}
 		why += reason(class, e.Err)
 	case errors.As(err, &refused):
@@ -154,13 +154,13 @@ func notConnected(err error) *refusal {
 func reason(class controlplanev1.ErrorClass, err error) string {
 	switch class {
 	case controlplanev1.ErrorClass_ERROR_CLASS_DNS:
-		return "its name is not found"
+		return "DNS lookup failed"
 	case controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT:
-		return "no answer in time"
+		return "timed out"
 	case controlplanev1.ErrorClass_ERROR_CLASS_TLS:
-		return "its TLS or its certificate does not hold"
+		return "TLS handshake or certificate verification failed"
 	case controlplanev1.ErrorClass_ERROR_CLASS_POLICY:
-		return "its address is of a class that is not allowed"
+		return "address class not allowed"
 	}
 	return fault.Text(err)
 }
@@ -168,16 +168,16 @@ func reason(class controlplanev1.ErrorClass, err error) string {
 // noResponse is the answer when no response was read after the request went out.
 func noResponse(err error) *refusal {
 	var malformed *wire.Malformed
-	r := &refusal{status: http.StatusBadGateway, token: "http_response_incomplete", why: "the upstream's answer does not come: " + fault.Text(err)}
+	r := &refusal{status: http.StatusBadGateway, token: "http_response_incomplete", why: "cannot read the upstream response: " + fault.Text(err)}
 	switch {
 	case errors.As(err, &malformed):
-		r.token, r.why = "http_protocol_error", "the upstream's answer is not HTTP: "+malformed.Why
+		r.token, r.why = "http_protocol_error", "malformed upstream response: "+malformed.Why
 	case errors.Is(err, wire.ErrHeadTooLong):
-		r.token, r.why = "http_response_header_section_size", "the upstream's answer: "+err.Error()
+		r.token, r.why = "http_response_header_section_size", "upstream response: "+err.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		r.status, r.token, r.why = http.StatusGatewayTimeout, "http_response_timeout", "the upstream does not answer in time"
+		r.status, r.token, r.why = http.StatusGatewayTimeout, "http_response_timeout", "timed out waiting for the upstream response"
 	case errors.Is(err, io.EOF):
-		r.token, r.why = "connection_terminated", "the upstream closes the connection without an answer"
+		r.token, r.why = "connection_terminated", "the upstream closed the connection without a response"
 	}
 	return r
 }

@@ -97,7 +97,7 @@ func (c *client) use(conn net.Conn) {
 
 // refuseConnection answers a connection that is one too many.
 func (c *client) refuseConnection() {
-	r := unavailable("the gateway has as many connections as it takes")
+	r := unavailable("gateway connection limit reached")
 	r.close = true
 	c.answer(r)
 }
@@ -157,19 +157,19 @@ func (c *client) request() bool {
 // login says who the client is, or why it is nobody. It asks for every request.
 func (c *client) login() (name, why string) {
 	if c.q.Login == nil {
-		return "", "the gateway wants to know who asks: send Proxy-Authorization"
+		return "", "authentication required: send Proxy-Authorization"
 	}
 	scheme, value, _ := bytes.Cut(c.q.Login, []byte(" "))
 	if !strings.EqualFold(string(scheme), "basic") {
-		return "", "the gateway takes Basic authentication and no other"
+		return "", "only Basic authentication is supported"
 	}
 	text, err := base64.StdEncoding.DecodeString(string(bytes.Trim(value, " ")))
 	if err != nil {
-		return "", "the value of Proxy-Authorization is not base64"
+		return "", "Proxy-Authorization is not valid base64"
 	}
 	name, password, colon := strings.Cut(string(text), ":")
 	if !colon || !c.s.Clients.Check(name, password) {
-		return "", "no client has this name and password"
+		return "", "invalid client name or password"
 	}
 	return name, ""
 }

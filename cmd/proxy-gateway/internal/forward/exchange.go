@@ -20,7 +20,7 @@ const (
 )
 
 // errBug is the error of a body whose goroutine did not end as it should.
-var errBug = errors.New("a bug ended the copy of the body")
+var errBug = errors.New("panic while copying the body")
 
 // upload is the request's body on its way.
 type upload struct {
@@ -121,7 +121,7 @@ func (c *client) blame(up *upload) *refusal {
 	case errors.As(up.err, &malformed):
 		return &refusal{status: http.StatusBadRequest, token: "http_request_error", why: malformed.Why, close: true}
 	case errors.Is(up.err, os.ErrDeadlineExceeded):
-		return &refusal{status: http.StatusRequestTimeout, token: "http_request_error", why: "the request's body did not come to its end in time", close: true}
+		return &refusal{status: http.StatusRequestTimeout, token: "http_request_error", why: "timed out reading the request body", close: true}
 	}
 	return &refusal{silent: true, close: true}
 }
@@ -209,10 +209,10 @@ func (c *client) receive(w *way, r *wire.Reader, up *upload) (*refusal, ending) 
 	}
 	p := &c.p
 	if p.Status == http.StatusProxyAuthRequired || p.Status == http.StatusSwitchingProtocols {
-		no := &refusal{status: http.StatusBadGateway, token: "proxy_configuration_error", why: "the upstream proxy does not take the gateway's credentials"}
+		no := &refusal{status: http.StatusBadGateway, token: "proxy_configuration_error", why: "the upstream proxy rejected the gateway's credentials"}
 		class := controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
 		if p.Status == http.StatusSwitchingProtocols {
-			no.token, no.why, class = "http_protocol_error", "the upstream changes the protocol, which nobody asked for", controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL
+			no.token, no.why, class = "http_protocol_error", "unexpected protocol upgrade from the upstream", controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL
 		}
 		c.report(w, headers, class, p.Status)
 		return no, ending{}
@@ -267,7 +267,7 @@ func (c *client) informed(w *way, r *wire.Reader, up *upload, method string) *re
 			return noResponse(err)
 		}
 	}
-	return noResponse(&wire.Malformed{Why: "more informational answers than any server sends"})
+	return noResponse(&wire.Malformed{Why: "too many informational responses"})
 }
 
 // tell sends something to the client at once.

@@ -153,7 +153,7 @@ func (s *Server) Serve(l net.Listener) error {
 			return nil
 		case err != nil: // of this process or machine: it may pass
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			s.Log.Warn("cannot take a connection", "error", err, "again_in", pause)
+			s.Log.Warn("cannot accept a connection", "error", err, "again_in", pause)
 			select {
 			case <-time.After(pause):
 			case <-s.end.Done():
@@ -195,7 +195,7 @@ func (s *Server) Serve(l net.Listener) error {
 func (s *Server) survive() {
 	if p := recover(); p != nil {
 		s.Stats.Panics.Add(1)
-		s.Log.Error("a bug ended a connection", "panic", p, "stack", string(debug.Stack()))
+		s.Log.Error("connection closed after a panic", "panic", p, "stack", string(debug.Stack()))
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 func TestCurl(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil {
-		t.Skip("there is no curl")
+		t.Skip("missing tool: curl")
 	}
 	plain := origin(t, func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "plain "+r.Method+" "+r.Host+r.URL.Path)

@@ -70,7 +70,7 @@ func (c *client) rule(q *worker.Request) (*worker.Routing, []netip.AddrPort, *re
 	case !ready:
 		return nil, nil, noView()
 	case routing == nil:
-		return nil, nil, &refusal{status: 421, token: "destination_not_found", why: "no routing is for this client, method and target"}
+		return nil, nil, &refusal{status: 421, token: "destination_not_found", why: "no routing matches this client, method and target"}
 	}
 	policy := routing.Policy
 	if routing.Resolve != controlplanev1.Resolve_RESOLVE_PINNED {
@@ -138,7 +138,7 @@ func (c *client) lead() (*way, *refusal) {
 			if routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT {
 				return c.fallBack(q, routing)
 			}
-			return nil, unavailable("no proxy has room for this request")
+			return nil, unavailable("no healthy proxy with free capacity")
 		}
 		if attempt > 0 {
 			c.s.Stats.Retried.Add(1)
@@ -220,9 +220,9 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 	case left || c.ctx.Err() != nil:
 		return nil, &refusal{silent: true, close: true}
 	case errors.Is(err, wait.ErrFull):
-		return nil, unavailable("no proxy has room for this request, and " + err.Error())
+		return nil, unavailable("no healthy proxy with free capacity, and " + err.Error())
 	case err != nil:
-		return nil, unavailable("no proxy got room for this request in time")
+		return nil, unavailable("timed out waiting for a proxy")
 	case lost:
 		return nil, lostProxy()
 	case changed:
@@ -242,7 +242,7 @@ func (c *client) fallBack(q *worker.Request, routing *worker.Routing) (*way, *re
 	case !ready:
 		return nil, noView()
 	case now == nil || now.Name != routing.Name || now.OnUnavailable != controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT:
-		return nil, unavailable("the routing changed while this request looked for a proxy")
+		return nil, unavailable("the routing changed during proxy selection")
 	}
 	return c.direct(q, now)
 }

@@ -121,5 +121,5 @@ func (c *client) stay(routing *worker.Routing, proxyID string) {
 
 // lostProxy is the answer to a client whose proxy is gone.
 func lostProxy() *refusal {
-	return &refusal{status: 502, token: "destination_unavailable", why: "the proxy that this client stays with is gone; the next request gets another one"}
+	return &refusal{status: 502, token: "destination_unavailable", why: "this client's sticky proxy is unavailable; the next request will use another proxy"}
 }

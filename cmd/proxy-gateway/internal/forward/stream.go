@@ -77,7 +77,7 @@ func due(at *time.Time, limit time.Duration, set func(time.Time) error) error {
 	return set(*at)
 }
 
-var errAborted = errors.New("the request was given up")
+var errAborted = errors.New("request aborted")
 
 // arm sets the read's deadline.
 func (s *stream) arm() error {

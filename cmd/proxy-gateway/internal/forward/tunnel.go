@@ -58,7 +58,7 @@ func (c *client) tunnel() bool {
 	return false
 }
 
-var errIdle = errors.New("nothing came for too long")
+var errIdle = errors.New("idle timeout")
 
 // tunnel copies both ways between two connections until both directions have ended, or
 // one of them is broken or both are idle; then both connections are closed. It ends the

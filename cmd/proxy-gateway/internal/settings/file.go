@@ -64,9 +64,9 @@ func (f *file) readClients(name string, v strict.Value) {
 				v.String(&c.Name, nil)
 				switch {
 				case c.Name == "" || strings.ContainsAny(c.Name, ":\x00\r\n") || len(c.Name) > 128:
-					v.Refuse("is %s (allowed: 1 to 128 bytes without a colon)", limits.Quote(c.Name))
+					v.Refuse("must be 1 to 128 bytes without a colon, got %s", limits.Quote(c.Name))
 				case seen[c.Name]:
-					v.Refuse("is %s, which is there twice (allowed: once)", limits.Quote(c.Name))
+					v.Refuse("must be unique, got %s twice", limits.Quote(c.Name))
 				}
 				seen[c.Name] = true
 			},

@@ -53,18 +53,18 @@ type given struct {
 func (g *given) command() startup.Command {
 	return startup.Command{
 		Name:     "proxy-gateway",
-		About:    "leads clients' requests through the upstream proxies that a control plane assigns to it.",
-		Identity: "worker and instance",
+		About:    "forwards client requests through the upstream proxies that a control plane assigns to it.",
+		Identity: "worker and instance IDs",
 		Options: []startup.Option{
-			{Flag: "control-plane", Variable: "PROXY_POOL_CONTROL_PLANE_ADDRESS", Help: "address of the control plane, or several separated by commas", Value: &g.ControlPlane},
-			{Flag: "cluster-id", Variable: "PROXY_POOL_CLUSTER_ID", Help: "cluster that snapshots have to be of", Value: &g.ClusterID},
-			{Flag: "worker-id", Variable: "PROXY_POOL_WORKER_ID", Help: "logical worker; one process has it at a time", Value: &g.WorkerID},
-			{Flag: "instance-id", Variable: "PROXY_POOL_INSTANCE_ID", Help: "this process", Value: &g.InstanceID},
+			{Flag: "control-plane", Variable: "PROXY_POOL_CONTROL_PLANE_ADDRESS", Help: "comma-separated control plane addresses (host:port)", Value: &g.ControlPlane},
+			{Flag: "cluster-id", Variable: "PROXY_POOL_CLUSTER_ID", Help: "cluster ID; must match cluster.id in the pool configuration", Value: &g.ClusterID},
+			{Flag: "worker-id", Variable: "PROXY_POOL_WORKER_ID", Help: "worker ID; must be unique among running gateways", Value: &g.WorkerID},
+			{Flag: "instance-id", Variable: "PROXY_POOL_INSTANCE_ID", Help: "ID of this process", Value: &g.InstanceID},
 			{Flag: "zone", Variable: "PROXY_POOL_ZONE", Help: "availability zone of this process", Value: &g.Zone},
-			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "file with settings in YAML", Value: &g.file},
-			{Flag: "listen", Variable: "PROXY_POOL_LISTEN", Help: "address for clients (" + DefaultListen + ")", Value: &g.Listen},
-			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "address of /healthz, /readyz and /metrics (none)", Value: &g.AdminListen},
-			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (info)", Value: &g.LogLevel},
+			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "YAML configuration file", Value: &g.file},
+			{Flag: "listen", Variable: "PROXY_POOL_LISTEN", Help: "listen address for clients (default " + DefaultListen + ")", Value: &g.Listen},
+			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "listen address for /healthz, /readyz and /metrics (default off)", Value: &g.AdminListen},
+			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (default info)", Value: &g.LogLevel},
 		},
 	}
 }
@@ -140,11 +140,11 @@ func (g *given) check(f *file) error {
 	_, address := f.control.Addresses(g.ControlPlane)
 	var open error
 	if host, _, err := net.SplitHostPort(g.Listen); err == nil && !startup.Loopback(host) && len(g.Clients) == 0 && !f.anybody {
-		open = fmt.Errorf("-listen is %s, which others reach, and gateway.clients has nobody: list clients, or set gateway.anybody to true if whoever reaches it may use it", g.Listen)
+		open = fmt.Errorf("-listen %s is not a loopback address and gateway.clients is empty; add clients, or set gateway.anybody to true to allow unauthenticated access", g.Listen)
 	}
 	var same error
 	if _, port, _ := net.SplitHostPort(g.Listen); g.Listen == g.AdminListen && port != "0" {
-		same = startup.Usagef("-admin-listen is %s, as -listen is: clients and /metrics need an address each", g.Listen)
+		same = startup.Usagef("-admin-listen and -listen must differ, both are %s", g.Listen)
 	}
 	return errors.Join(address, startup.Listen("listen", g.Listen), startup.Listen("admin-listen", g.AdminListen), same, open, startup.LogLevel(&g.LogLevel))
 }

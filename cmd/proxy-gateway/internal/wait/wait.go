@@ -23,7 +23,7 @@ const (
 )
 
 // ErrFull is the refusal of a queue that has no place left.
-var ErrFull = errors.New("as many requests wait already as may")
+var ErrFull = errors.New("the wait queue is full")
 
 // Queue is a queue. Safe for concurrent use. Its owner calls Wake whenever something may
 // have become free; no wake-up is lost, because a request that has just come in line is

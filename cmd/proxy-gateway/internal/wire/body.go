@@ -243,7 +243,7 @@ func chunkSize(line []byte) (int64, error) {
 	}
 	for _, c := range extension {
 		if c < ' ' && c != '\t' || c == 0x7f {
-			return 0, malformed("a chunk's extension has the control character %#02x", c)
+			return 0, malformed("chunk extension contains control character %#02x", c)
 		}
 	}
 	var n int64
@@ -255,15 +255,15 @@ func chunkSize(line []byte) (int64, error) {
 		case c|0x20 >= 'a' && c|0x20 <= 'f':
 			d = c | 0x20 - 'a' + 10
 		default:
-			return 0, malformed("a chunk's size is no hexadecimal number: %.40q", digits)
+			return 0, malformed("chunk size is not hexadecimal: %.40q", digits)
 		}
 		if n >= 1<<59 {
-			return 0, malformed("a chunk's size is larger than 63 bits")
+			return 0, malformed("chunk size exceeds 63 bits")
 		}
 		n = n<<4 | int64(d)
 	}
 	if len(digits) == 0 || len(digits) > 16 {
-		return 0, malformed("a chunk's size has not 1 to 16 digits: %.40q", digits)
+		return 0, malformed("chunk size must have 1 to 16 digits: %.40q", digits)
 	}
 	return n, nil
 }
@@ -275,7 +275,7 @@ func nextLine(w *Writer, r *Reader, longest int) ([]byte, error) {
 		if i := bytes.IndexByte(data[scanned:], '\n'); i >= 0 {
 			end := scanned + i
 			if end == 0 || data[end-1] != '\r' {
-				return nil, &Broken{Err: malformed("a line of a chunked body ends in LF alone")}
+				return nil, &Broken{Err: malformed("bare LF in chunked body")}
 			}
 			if end-1 > longest {
 				return nil, tooLong(longest)
@@ -297,9 +297,9 @@ func nextLine(w *Writer, r *Reader, longest int) ([]byte, error) {
 
 func tooLong(longest int) error {
 	if longest == 0 {
-		return &Broken{Err: malformed("a chunk is longer than its size")}
+		return &Broken{Err: malformed("chunk is longer than its declared size")}
 	}
-	return &Broken{Err: malformed("a line of a chunked body has more than %d bytes", longest)}
+	return &Broken{Err: malformed("line in chunked body exceeds %d bytes", longest)}
 }
 
 // copyTrailers copies what follows the last chunk. Trailers that would frame, route or
@@ -321,7 +321,7 @@ func copyTrailers(w *Writer, r *Reader, plain bool) error {
 			return nil
 		}
 		if sum += len(line) + 2; sum > maxTrailers {
-			return &Broken{Err: malformed("the trailers have more than %d bytes", maxTrailers)}
+			return &Broken{Err: malformed("trailers exceed %d bytes", maxTrailers)}
 		}
 		f, err := parseField(line)
 		if err != nil {

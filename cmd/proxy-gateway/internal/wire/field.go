@@ -49,7 +49,7 @@ func appendFields(to []field, lines []byte) ([]field, error) {
 	for {
 		end := bytes.IndexByte(lines, '\r')
 		if end < 0 || end+1 >= len(lines) || lines[end+1] != '\n' {
-			return to, malformed("a line of the head has a CR in it")
+			return to, malformed("bare CR in header section")
 		}
 		if end == 0 {
 			return to, nil
@@ -68,7 +68,7 @@ func appendFields(to []field, lines []byte) ([]field, error) {
 
 func parseField(line []byte) (field, error) {
 	if line[0] == ' ' || line[0] == '\t' {
-		return field{}, malformed("a header field is folded over two lines")
+		return field{}, malformed("folded header fields are not supported")
 	}
 	colon := 0
 	for colon < len(line) && isToken(line[colon]) {
@@ -76,14 +76,14 @@ func parseField(line []byte) (field, error) {
 	}
 	switch {
 	case colon == len(line) || line[colon] != ':' && bytes.IndexByte(line, ':') < 0:
-		return field{}, malformed("a line of the head has no colon: %.40q", line)
+		return field{}, malformed("header line has no colon: %.40q", line)
 	case colon == 0 || line[colon] != ':':
-		return field{}, malformed("the name of a header field has a character that no name has: %.40q", line)
+		return field{}, malformed("invalid character in header name: %.40q", line)
 	}
 	value := bytes.Trim(line[colon+1:], " \t")
 	for _, c := range value {
 		if c < ' ' && c != '\t' || c == 0x7f {
-			return field{}, malformed("the value of header field %.40q has the control character %#02x", line[:colon], c)
+			return field{}, malformed("value of header %.40q contains control character %#02x", line[:colon], c)
 		}
 	}
 	return field{name: line[:colon], value: value, kind: kindOf(line[:colon])}, nil
@@ -205,7 +205,7 @@ func (h *head) connections() error {
 		})
 	}
 	if len(h.named) > maxNamed {
-		return malformed("Connection names more than %d fields", maxNamed)
+		return malformed("Connection lists more than %d fields", maxNamed)
 	}
 	return nil
 }
@@ -253,15 +253,15 @@ func (h *head) framing(none int64, same bool) error {
 		switch f.kind {
 		case transferEncoding:
 			if codings++; codings > 1 || !is(f.value, "chunked") {
-				return malformed("Transfer-Encoding is not chunked and nothing else: %.40q", f.value)
+				return malformed("Transfer-Encoding must be exactly chunked: %.40q", f.value)
 			}
 		case contentLength:
 			n, ok := decimal(f.value)
 			switch {
 			case !ok:
-				return malformed("Content-Length is no number: %.40q", f.value)
+				return malformed("invalid Content-Length: %.40q", f.value)
 			case h.sized && (!same || n != h.Length):
-				return malformed("there are two Content-Length fields")
+				return malformed("duplicate Content-Length header")
 			}
 			h.Length, h.sized = n, true
 		}
@@ -271,9 +271,9 @@ func (h *head) framing(none int64, same bool) error {
 	}
 	switch {
 	case h.sized:
-		return malformed("there are both Content-Length and Transfer-Encoding")
+		return malformed("both Content-Length and Transfer-Encoding are present")
 	case h.Minor == 0:
-		return malformed("there is a Transfer-Encoding in HTTP/1.0, which has none")
+		return malformed("Transfer-Encoding is not allowed in HTTP/1.0")
 	}
 	h.Length = Chunked
 	return nil

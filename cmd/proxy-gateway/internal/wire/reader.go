@@ -27,7 +27,7 @@ const MaxHead = 64 << 10
 const bufferSize = 4 << 10
 
 // ErrHeadTooLong ends a head that has more bytes or fields than are read.
-var ErrHeadTooLong = fmt.Errorf("the head has more than %d bytes or %d fields", MaxHead, maxFields)
+var ErrHeadTooLong = fmt.Errorf("header section exceeds %d bytes or %d fields", MaxHead, maxFields)
 
 // Malformed is why a message is not read as HTTP/1.1.
 type Malformed struct{ Why string }
@@ -120,7 +120,7 @@ func (b *Reader) head(lead bool) ([]byte, error) {
 	for {
 		data := b.buf[b.r:b.w]
 		if len(data) > 0 && !isToken(data[0]) && data[0] != '\r' && data[0] != '\n' {
-			return nil, malformed("the message begins with byte %#02x, which no HTTP message does", data[0])
+			return nil, malformed("not an HTTP message: begins with byte %#02x", data[0])
 		}
 		for {
 			i := bytes.IndexByte(data[scanned:], '\n')
@@ -130,7 +130,7 @@ func (b *Reader) head(lead bool) ([]byte, error) {
 			}
 			end := scanned + i
 			if end == 0 || data[end-1] != '\r' {
-				return nil, malformed("a line of the head ends in LF alone")
+				return nil, malformed("bare LF in header section")
 			}
 			empty := end-line == 1
 			scanned, line = end+1, end+1

@@ -42,13 +42,13 @@ func (q *Request) parse(text []byte) error {
 	method, line, ok := bytes.Cut(line, []byte(" "))
 	uri, proto, both := bytes.Cut(line, []byte(" "))
 	if !ok || !both || len(method) == 0 || bytes.ContainsFunc(method, func(r rune) bool { return r >= 0x80 || !isToken(byte(r)) }) {
-		return malformed("the request line is not a method, a target and a version with one space between them")
+		return malformed("the request line must be a method, target and version separated by single spaces")
 	}
 	if q.Minor, ok = version(proto); !ok {
 		if bytes.HasPrefix(proto, []byte("HTTP/")) && bytes.IndexByte(proto, ' ') < 0 {
 			return ErrVersion
 		}
-		return malformed("the request line does not end in a version of HTTP: %.40q", proto)
+		return malformed("invalid HTTP version in request line: %.40q", proto)
 	}
 	q.Method = methodOf(method)
 	q.Connect = q.Method == "CONNECT"
@@ -66,7 +66,7 @@ func (q *Request) parse(text []byte) error {
 		return err
 	}
 	if q.Connect && (q.sized || q.Length != 0) {
-		return malformed("a CONNECT has no body, and so neither Content-Length nor Transfer-Encoding")
+		return malformed("CONNECT must not have Content-Length or Transfer-Encoding")
 	}
 	return q.meaning()
 }
@@ -89,7 +89,7 @@ var scheme = []byte("http://")
 func (q *Request) parseTarget(uri []byte) (err error) {
 	for _, c := range uri {
 		if c <= ' ' || c == 0x7f {
-			return malformed("the request's target has the character %#02x", c)
+			return malformed("invalid character %#02x in request target", c)
 		}
 	}
 	if q.Connect {
@@ -97,7 +97,7 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		return err
 	}
 	if len(uri) < len(scheme) || !bytes.EqualFold(uri[:len(scheme)], scheme) {
-		return malformed("the request's target is not absolute, as in http://host/path; for anything but http there is CONNECT: %.40q", uri)
+		return malformed("request target must be an absolute http:// URL; use CONNECT for https and other schemes: %.40q", uri)
 	}
 	uri = uri[len(scheme):]
 	end := bytes.IndexAny(uri, "/?#")
@@ -106,12 +106,12 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 	}
 	authority, path := uri[:end], uri[end:]
 	if bytes.IndexByte(path, '#') >= 0 {
-		return malformed("the request's target has a fragment, which is for the client alone")
+		return malformed("request target must not contain a fragment")
 	}
 	if at := bytes.IndexByte(authority, '@'); at >= 0 {
 		for _, c := range authority[:at] { // it goes nowhere, but must not hide a host from others
 			if !isToken(c) && bytes.IndexByte([]byte("(),;:="), c) < 0 {
-				return malformed("the request's target has %q before its @", c)
+				return malformed("invalid character %q in request target userinfo", c)
 			}
 		}
 		authority = authority[at+1:] // a second @ is in no host
@@ -131,12 +131,12 @@ func (q *Request) meaning() error {
 		switch f.kind {
 		case host:
 			if hosts++; hosts > 1 {
-				return malformed("there are two Host fields")
+				return malformed("duplicate Host header")
 			}
 			// What it says is not used: the target is in the request line. What is no
 			// host at all is refused, because others may read it in their way.
 			if bytes.ContainsAny(f.value, " \t,/\\@?#\"<>") {
-				return malformed("Host is no host: %.40q", f.value)
+				return malformed("invalid Host header: %.40q", f.value)
 			}
 		case expect:
 			q.Continue = q.Continue || q.Minor >= 1 && is(f.value, "100-continue")
@@ -144,7 +144,7 @@ func (q *Request) meaning() error {
 			elements(f.value, func(one []byte) { q.trailers = q.trailers || is(one, "trailers") })
 		case proxyAuthorization:
 			if q.Login != nil {
-				return malformed("there are two Proxy-Authorization fields")
+				return malformed("duplicate Proxy-Authorization header")
 			}
 			q.Login = f.value
 			if q.Login == nil {
@@ -153,7 +153,7 @@ func (q *Request) meaning() error {
 		}
 	}
 	if hosts == 0 && q.Minor >= 1 {
-		return malformed("there is no Host field")
+		return malformed("missing Host header")
 	}
 	q.Continue = q.Continue && q.Length != 0
 	return nil

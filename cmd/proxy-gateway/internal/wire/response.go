@@ -29,7 +29,7 @@ func (p *Response) parse(text []byte, method string) error {
 	}
 	line := text[:end]
 	if len(line) < 12 || line[8] != ' ' || len(line) > 12 && line[12] != ' ' {
-		return malformed("the response does not begin with a version and a status: %.40q", line)
+		return malformed("malformed status line: %.40q", line)
 	}
 	var ok bool
 	if p.Minor, ok = version(line[:8]); !ok {
@@ -37,7 +37,7 @@ func (p *Response) parse(text []byte, method string) error {
 	}
 	status, ok := decimal(line[9:12])
 	if !ok || status < 100 {
-		return malformed("the response has no status of three digits: %.40q", line)
+		return malformed("response status must have three digits: %.40q", line)
 	}
 	p.Status = int(status)
 	if len(line) > 13 {
@@ -45,11 +45,11 @@ func (p *Response) parse(text []byte, method string) error {
 	}
 	for _, c := range p.reason {
 		if c < ' ' && c != '\t' || c == 0x7f {
-			return malformed("the response's status line has the control character %#02x", c)
+			return malformed("status line contains control character %#02x", c)
 		}
 	}
 	if text[end+1] != '\n' {
-		return malformed("a line of the head has a CR in it")
+		return malformed("bare CR in header section")
 	}
 	var err error
 	if p.fields, err = appendFields(fields, text[end+2:]); err != nil {
