@@ -285,6 +285,9 @@ func TestChecker(t *testing.T) {
 // TestCheckerKilled: what a checker held when it was killed is checked by others in the
 // time of a lease.
 func TestCheckerKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	p := startPlane(t, nil)
 	c := startChecker(t, p, "paris")
@@ -311,6 +314,9 @@ func TestCheckerKilled(t *testing.T) {
 
 // TestNewProbe: a probe that is dropped into a running checker is used, with no restart.
 func TestNewProbe(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	p, dir := startPlane(t, nil), t.TempDir()
 	c := startChecker(t, p, "paris", "-plugin-dir", dir)
@@ -386,6 +392,9 @@ func (l *liar) count() (n int) {
 // nobody unhealthy, as long as another checker does not agree; and all come back when it
 // is gone.
 func TestOneCheckerSaysAllDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	p := startPlane(t, nil)
 	c := startChecker(t, p, "honest")

@@ -41,6 +41,9 @@ type answered struct {
 // once its proxies may be somebody else's. All the while it talks to nobody but its
 // control plane, clients and proxies, and has no file open to write to.
 func TestControlPlaneAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const usable = 2 * time.Second
 	content := world(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT)

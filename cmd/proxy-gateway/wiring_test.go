@@ -18,6 +18,9 @@ import (
 
 // A password is changed by replacing its file, while the gateway runs.
 func TestPasswordsAreReadAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	host := startPlane(t, world(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL))
 	password := filepath.Join(t.TempDir(), "alice")

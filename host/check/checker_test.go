@@ -114,6 +114,9 @@ func (p *prober) gaps(prefix string) (all []time.Duration) {
 // Each target is checked every 30 s, a fifth more or less, whatever others do: one
 // service has 500 targets that never answer, and takes no more than its share.
 func TestScheduleBesideTargetsThatHang(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	f, p := newFleet(), newProber()
 	f.put("well", 1, targets(200)...)
 	f.put("hang", 1, targets(500)...)

@@ -311,6 +311,9 @@ func TestLostConfirmation(t *testing.T) {
 // down, although never more than half of one at once, makes nobody else worse: until a
 // second one agrees, or, alone, after three intervals. An upstream less, and its word counts.
 func TestDoubtedOverUpstreams(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	var document strings.Builder
 	document.WriteString("cluster: {id: c1}\nupstreams:\n")
 	for _, u := range []string{"dc", "b", "c"} {

@@ -405,6 +405,9 @@ func TestObservationFences(t *testing.T) {
 // judged worse until a second one agrees, or, while there is one checker, after three
 // intervals in a row. An alarm says so.
 func TestBrake(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	document := strings.Replace(checkedDocument, "maxInFlight: 4", "maxInFlight: 100", 1)
 	// fail has a checker say for a time that all are down, looking every ten seconds.
 	fail := func(c *clinic, id string, long time.Duration) {

@@ -95,6 +95,9 @@ func (w *world) imported() (entries, added, rejected int) {
 // TestLargeImport imports as many proxies as an upstream has at most, in one call and
 // none of it in a transaction that is large; again, and one more.
 func TestLargeImport(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	onBoth(t, func(t *testing.T, st store.Store) {
 		m := &measured{Store: st}
 		w := worldOver(t, m, newClock())

@@ -68,6 +68,9 @@ func TestShortfallOfAKind(t *testing.T) {
 // TestExtractWithoutCredentials: a host that does not have the credentials of what is
 // free says so, and takes nothing from workers for it.
 func TestExtractWithoutCredentials(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	w := newWorld(t)
 	v := &vault{held: map[string]secret.Credential{}}
 	v.put(t, "file:dc", 0, "first")

@@ -30,6 +30,9 @@ func (d *deployment) count(of func() int) (n int) {
 // A day with a host that refreshes, and nothing happens: one session, one stream, every
 // snapshot acknowledged, reports in time.
 func TestADay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, hostA)
 		d.give([]*controlplanev1.Routing{routing("all", "eu")}, proxies("eu", 3))
