@@ -18,12 +18,12 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 )
 
-// newHTTP serves /metrics, /healthz (the process answers) and /readyz (it can do
+// newHTTP serves /metrics, /healthz (the process is not stuck) and /readyz (it can do
 // its work; when not, each reason on a line).
 func (h *Host) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", known(h.identity, promhttp.HandlerFor(h.metrics, promhttp.HandlerOpts{Registry: h.metrics})))
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /healthz", h.serveLiveness)
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if reasons := h.notReady(); len(reasons) > 0 {
 			http.Error(w, strings.Join(reasons, "\n"), http.StatusServiceUnavailable)
@@ -45,6 +45,28 @@ func (h *Host) newHTTP() *http.Server {
 	return s
 }
 
+// maxWriteStall is how long the write queue may make no progress before the health
+// checks fail. A store outage does not count: its writes finish, with an error.
+const maxWriteStall = time.Minute
+
+// writeStall describes a stuck write queue, or returns "" if there is none.
+func (h *Host) writeStall() string {
+	if s, ok := h.store.(interface{ StalledFor() time.Duration }); ok {
+		if d := s.StalledFor(); d > maxWriteStall {
+			return fmt.Sprintf("store: writes are queued but none has completed for %s", d.Round(time.Second))
+		}
+	}
+	return ""
+}
+
+func (h *Host) serveLiveness(w http.ResponseWriter, _ *http.Request) {
+	if stall := h.writeStall(); stall != "" {
+		http.Error(w, stall, http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = fmt.Fprintln(w, "ok")
+}
+
 // notReady says what keeps the host from its work. It does not wait for
 // endpoints to come back: snapshots are served from the start.
 func (h *Host) notReady() (reasons []string) {
@@ -57,6 +79,9 @@ func (h *Host) notReady() (reasons []string) {
 		reasons = append(reasons, "store: "+state)
 	} else if why := h.waits.Load(); why != nil {
 		reasons = append(reasons, "the host waits for its store: "+*why)
+	}
+	if stall := h.writeStall(); stall != "" {
+		reasons = append(reasons, stall)
 	}
 	missing := h.plugins.Missing()
 	if !h.plugins.Ready(plugins.KindStrategy, service.DefaultStrategy) {

@@ -37,11 +37,12 @@ type Engine struct {
 	cache    *cache // of a Remote
 	watches  *watches
 
-	mu      sync.Mutex
-	queue   []*call
-	leading bool
-	closed  bool
-	idle    sync.Cond // leading has become false
+	mu       sync.Mutex
+	queue    []*call
+	leading  bool
+	closed   bool
+	idle     sync.Cond // leading has become false
+	progress time.Time // when the last batch finished, or leading became true
 
 	inside atomic.Int64 // Updates under way
 }
@@ -119,7 +120,9 @@ func (e *Engine) Update(ctx context.Context, d Durability, fn func(tx Tx) error)
 	}
 	e.queue = append(e.queue, c)
 	lead := !e.leading
-	e.leading = true
+	if lead {
+		e.leading, e.progress = true, time.Now()
+	}
 	e.mu.Unlock()
 
 	if lead {
@@ -204,6 +207,7 @@ func (e *Engine) lead() {
 			}
 		}
 		e.mu.Lock()
+		e.progress = time.Now()
 		e.handOver()
 		e.mu.Unlock()
 	}()
@@ -231,6 +235,9 @@ func (e *Engine) lead() {
 	if len(rest) > 0 {
 		batch = batch[:len(batch)-len(rest)]
 		e.mu.Lock()
+		// These calls were outside the queue while the batch ran. One whose caller
+		// has left or already has its result would never lead if it were promoted.
+		rest = slices.DeleteFunc(rest, func(c *call) bool { return c.left || c.finished })
 		e.queue = append(rest[:len(rest):len(rest)], e.queue...)
 		e.mu.Unlock()
 	}
@@ -287,6 +294,17 @@ func (e *Engine) Watch(ctx context.Context, prefix string) <-chan struct{} {
 
 // Info implements Store.
 func (e *Engine) Info() Info { return e.backend.Info() }
+
+// StalledFor returns how long updates have been pending without any batch
+// finishing, successfully or not. It is zero when the engine is idle.
+func (e *Engine) StalledFor() time.Duration {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.leading {
+		return 0
+	}
+	return time.Since(e.progress)
+}
 
 // Close implements Store.
 func (e *Engine) Close() error {
