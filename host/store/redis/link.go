@@ -198,7 +198,7 @@ func replicasOf(info string) (n int64) {
 func (s *server) settings(config *redis.MapStringStringCmd, memory, persistence *redis.StringCmd) error {
 	if err := config.Err(); err == nil {
 		s.appendOnly, s.fsync = config.Val()["appendonly"], config.Val()["appendfsync"]
-	} else if !redis.IsPermissionError(err) && !unknownCommand(err) {
+	} else if !rejectedCommand(err) {
 		return err
 	}
 	if err := errors.Join(memory.Err(), persistence.Err()); err != nil {
@@ -214,7 +214,12 @@ func (s *server) settings(config *redis.MapStringStringCmd, memory, persistence 
 	return nil
 }
 
-func unknownCommand(err error) bool { return redis.HasErrorPrefix(err, "ERR unknown command") }
+// rejectedCommand reports whether the server denies or does not support a command.
+// Managed services word this in different ways, so any generic ERR reply counts.
+// redis.HasErrorPrefix cannot test for that: it strips "ERR " before comparing.
+func rejectedCommand(err error) bool {
+	return redis.IsPermissionError(err) || strings.HasPrefix(serverText(err), "ERR ")
+}
 
 func (b *backend) inspectData(ctx context.Context, c redis.Cmdable) (f found, err error) {
 	ctx, cancel := b.within(ctx)
