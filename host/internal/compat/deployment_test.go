@@ -1,0 +1,200 @@
+//go:build compat
+
+// Package compat tests the current programs against those of the last release.
+// Run it with make compat, which builds both. Every connection to a host uses mTLS.
+package compat
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/host/spawn"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// version is the directory that contains one version's programs.
+type version string
+
+var (
+	released = version(os.Getenv("COMPAT_RELEASED"))
+	current  = version(os.Getenv("COMPAT_CURRENT"))
+)
+
+func (v version) program(name string) string { return filepath.Join(string(v), name) }
+
+// patience limits every wait. It exceeds the SDK's longest reconnect backoff.
+const patience = 90 * time.Second
+
+// deployment is a host and its clients in a temporary directory.
+type deployment struct {
+	t       *testing.T
+	dir     string
+	address string // the host's gRPC address
+	env     []string
+	spawner *spawn.Spawner
+	host    *spawn.Child
+	cli     version // used by the dona method
+}
+
+// newDeployment initializes a host directory and locks two plugins, all with the
+// released programs. It does not start the host.
+func newDeployment(t *testing.T, store string) *deployment {
+	t.Helper()
+	if released == "" || current == "" {
+		t.Fatal("COMPAT_RELEASED and COMPAT_CURRENT are not set; run make compat")
+	}
+	d := &deployment{t: t, dir: t.TempDir(), address: freeAddress(t), cli: released}
+	bootstrap := freeAddress(t)
+	d.env = append(spawn.Environ(os.Environ(), d.dir),
+		"DONA_HOST="+d.address, "DONA_GRPC_LISTEN="+d.address, "DONA_HTTP_LISTEN="+freeAddress(t),
+		"DONA_BOOTSTRAP="+bootstrap, "DONA_BOOTSTRAP_LISTEN="+bootstrap,
+		"DONA_IDENTITY="+d.path("host/admin/operator"), "DONA_PLUGIN_DIR="+d.path("plugins"), "DONA_STORE="+store)
+	d.spawner = spawn.New(d.env)
+	t.Cleanup(func() {
+		d.spawner.StopAll(10 * time.Second)
+		d.spawner.Close()
+	})
+	_, err := d.run(released.program("dona-host"), "init", "host")
+	must(t, err)
+	config, err := os.ReadFile(d.path("host/dona.yaml"))
+	must(t, err)
+	d.write("host/dona.yaml", string(config)+"plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n")
+	must(t, os.Mkdir(d.path("plugins"), 0o700))
+	d.dona("plugin install", released.program("local-first"))
+	d.dona("plugin install", released.program("latency-quantile"))
+	d.dona("plugin lock")
+	return d
+}
+
+func (d *deployment) path(name string) string { return filepath.Join(d.dir, name) }
+
+func (d *deployment) write(name, content string) string {
+	d.t.Helper()
+	must(d.t, os.WriteFile(d.path(name), []byte(content), 0o600))
+	return d.path(name)
+}
+
+// start starts a program and returns it with the path of its log, which is
+// printed if the test fails.
+func (d *deployment) start(program string, args ...string) (*spawn.Child, string) {
+	d.t.Helper()
+	log, err := os.CreateTemp(d.dir, "*.log")
+	must(d.t, err)
+	child, err := d.spawner.Start(program, program, args, nil, log)
+	must(d.t, err)
+	d.t.Cleanup(func() {
+		if d.t.Failed() {
+			text, _ := os.ReadFile(log.Name())
+			d.t.Logf("%s:\n%s", program, text)
+		}
+	})
+	return child, log.Name()
+}
+
+func (d *deployment) startHost(v version) {
+	d.t.Helper()
+	d.host, _ = d.start(v.program("dona-host"), "--config", d.path("host/dona.yaml"), "--pool-secrets-dir", d.dir)
+	eventually(d.t, func() error {
+		if exited, how := d.host.Ended(); exited {
+			d.t.Fatalf("the host exited: %s", how)
+		}
+		_, err := d.run(d.cli.program("dona"), "services")
+		return err
+	})
+}
+
+func (d *deployment) stopHost() {
+	d.t.Helper()
+	if killed := d.host.Stop(patience); killed {
+		d.t.Fatal("the host did not shut down")
+	}
+}
+
+func (d *deployment) run(program string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(d.t.Context(), program, args...)
+	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, d.env, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w\n%s%s", cmd, err, out, &stderr)
+	}
+	return out, nil
+}
+
+// dona runs a CLI command that must succeed and returns its JSON output. The
+// command is split at spaces; args are appended unchanged.
+func (d *deployment) dona(command string, args ...string) []byte {
+	d.t.Helper()
+	out, err := d.run(d.cli.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
+	must(d.t, err)
+	return out
+}
+
+// query runs a CLI command and decodes its output into reply.
+func query[M proto.Message](d *deployment, reply M, command string) M {
+	d.t.Helper()
+	must(d.t, protojson.Unmarshal(d.dona(command), reply))
+	return reply
+}
+
+// enroll issues an SVID into the directory out. subject is the flag that names it.
+func (d *deployment) enroll(subject, out string) {
+	d.t.Helper()
+	token := query(d, &donav1.CreateTokenReply{}, "svid token create "+subject)
+	d.dona("svid issue", "--token", token.GetToken(), "--out", out)
+}
+
+// verifyAttestation fails unless the report is valid and continues the chain
+// heads that earlier verifications recorded.
+func (d *deployment) verifyAttestation(report string) {
+	d.t.Helper()
+	d.dona("attest verify --key host/data/attestation.pem --memory heads.json", report)
+}
+
+// attest fetches and verifies every audit chain and returns the report directories.
+func (d *deployment) attest(label string) (reports []string) {
+	d.t.Helper()
+	for _, chain := range []string{"checkout", "@host", "@pool"} {
+		report := label + "-" + chain
+		d.dona("attest fetch", chain, "--out", report)
+		d.verifyAttestation(report)
+		reports = append(reports, report)
+	}
+	return reports
+}
+
+func freeAddress(t *testing.T) string {
+	t.Helper()
+	address, err := loopback.Free()
+	must(t, err)
+	return address
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// eventually retries check until it succeeds, or fails with its last error.
+func eventually(t *testing.T, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(patience)
+	for err := check(); err != nil; err = check() {
+		if time.Now().After(deadline) {
+			t.Fatalf("after %s: %v", patience, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}

@@ -1,0 +1,159 @@
+//go:build compat
+
+package compat
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const extract = "pool extract --upstream spare --key order-1"
+
+func TestUpgradeEmbeddedStore(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "embedded")
+	upgrade(d, d.stopHost)
+}
+
+func TestUpgradeRedisStore(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "redis://"+redistest.Start(t, redistest.Safe...).Addr)
+	upgrade(d, d.stopHost)
+}
+
+func TestRestoreReleasedBackup(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "embedded")
+	upgrade(d, func() {
+		d.dona("store backup backup.db")
+		d.stopHost()
+		must(t, os.Rename(d.path("host/data"), d.path("lost")))
+		d.cli = current
+		d.dona("store check --file backup.db")
+		d.dona("store restore backup.db --data-dir host/data")
+		for _, key := range []string{"ca", "attestation.key", "attestation.pem"} { // not part of a backup
+			must(t, os.Rename(d.path("lost/"+key), d.path("host/data/"+key)))
+		}
+	})
+}
+
+// upgrade fills a released host, calls stop in the middle of a rollout, and starts
+// the current host on the same data. The released SDK and gateway keep running.
+func upgrade(d *deployment, stop func()) {
+	t := d.t
+	d.startHost(released)
+	d.configureService()
+	d.dona("ingress set checkout shop.test/api --region eu")
+	d.dona("share set checkout --consumer checkout,edge")
+	d.dona("artifact register checkout --version 1.4.2 --digest sha256:" + strings.Repeat("ab", 32))
+	d.dona("release create checkout --artifact 1.4.2 --variant v2 --set POOL=8")
+	d.configurePool()
+	d.dona(extract)
+	gateway := d.startGateway(released)
+	d.checkGateway(gateway)
+	a := d.startApp(released, "cache", stable, canary, excluded)
+	d.dona(startRollout + "--steps 10,25,50,100 --step 1h --analysis-file analysis.json")
+	a.awaitSplit(10)
+	d.dona("rollout promote checkout")
+	a.awaitPlugins()
+	routed := a.awaitSplit(25)
+	before := d.records()
+	reports := d.attest("before")
+
+	stop()
+
+	d.cli = current
+	d.dona("plugin verify")
+	for _, report := range reports {
+		d.verifyAttestation(report)
+	}
+	d.startHost(current)
+	d.dona("store check")
+
+	// The released CLI does not print fields that were added since.
+	d.cli = released
+	if got := a.awaitSplit(25); !sameRouting(got, routed) {
+		t.Error("the upgrade moved units between variants")
+	}
+	for name, got := range d.records() {
+		if proto.Size(got) == 0 || !proto.Equal(got, before[name]) {
+			t.Errorf("%s after the upgrade:\n%v\nbefore:\n%v", name, got, before[name])
+		}
+	}
+	a.awaitPlugins()
+	d.checkGateway(gateway)
+
+	// The stored rollout advances, and its error limit still applies.
+	d.dona("rollout promote checkout")
+	a.awaitSplit(50)
+	a.failing = "v2"
+	a.awaitRollout(donav1.RolloutStatus_STATE_ROLLED_BACK)
+	a.awaitSplit(0)
+	d.attest("after")
+}
+
+// records returns the stored state that an upgrade must not change.
+func (d *deployment) records() map[string]proto.Message {
+	d.t.Helper()
+	status := d.status()
+	config, rollout := status.GetConfig(), status.GetRollout()
+	proxies := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies")
+	for i, p := range proxies.GetProxies() {
+		proxies.Proxies[i] = &controlplanev1.ProxyStatus{State: p.GetState(), Proxy: &controlplanev1.Proxy{
+			ProxyId: p.GetProxy().GetProxyId(), Upstream: p.GetProxy().GetUpstream(), Port: p.GetProxy().GetPort(),
+		}}
+	}
+	return map[string]proto.Message{
+		"flags":   &donav1.ConfigSnapshot{Flags: config.GetFlags()},
+		"weights": &donav1.ConfigSnapshot{Weights: config.GetWeights()},
+		"rollout": &donav1.RolloutStatus{
+			Id: rollout.GetId(), State: rollout.GetState(), Steps: rollout.GetSteps(),
+			StepIndex: rollout.GetStepIndex(), StepPercent: rollout.GetStepPercent(),
+			CanaryVariant: rollout.GetCanaryVariant(), StableVariant: rollout.GetStableVariant(),
+		},
+		"policy":             status.GetPolicy(),
+		"sharing":            status.GetShared(),
+		"ingress rules":      &donav1.StatusReply{Ingresses: status.GetIngresses()},
+		"artifacts":          query(d, &donav1.ListArtifactsReply{}, "artifact list checkout"),
+		"releases":           query(d, &donav1.ListReleasesReply{}, "release list checkout"),
+		"pool configuration": query(d, &controlplanev1.GetConfigResponse{}, "pool config get"),
+		"proxies":            proxies,
+		"extraction":         query(d, &controlplanev1.ExtractResponse{}, extract),
+	}
+}
+
+func sameRouting(a, b decisions) bool {
+	return slices.Equal(a.Endpoints, b.Endpoints) && a.Swiss == b.Swiss
+}
+
+// TestReleasedSDKCache starts the current SDK without a host, on the snapshot
+// that the released SDK saved.
+func TestReleasedSDKCache(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "embedded")
+	d.startHost(released)
+	d.configureService()
+	writer := d.startApp(released, "cache", stable, canary, excluded)
+	d.dona(startRollout + "--steps 25,100 --step 1h")
+	want := writer.awaitSplit(25)
+	d.stopHost()
+
+	// The cache is written in the background.
+	eventually(t, func() error {
+		reader := d.startApp(current, "cache")
+		defer reader.Kill()
+		if got := reader.route(); !got.FromDisk || !sameRouting(got, want) {
+			return errors.New("the cached snapshot does not give the released SDK's decisions")
+		}
+		return nil
+	})
+}
