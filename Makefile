@@ -10,8 +10,26 @@ BUF     := $(CACHE)/npm/node_modules/.bin/buf
 BUF_VER := 1.75.0
 TOOL    := $(GO) tool -modfile=.ci/tools/go.mod
 
-# What a race run and a coverage run leave out: generated code.
-PKGS = $$($(GO) list ./... | grep -v '/proto/')
+# .ci/install puts programs in these directories.
+export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
+
+SERVERS    := redis-server redis-sentinel prometheus
+TEST_TOOLS := $(SERVERS) chromium curl git ip nginx node npm openssl python3 tinyproxy
+
+# Most tests wait on timers or other processes, so run more of them than a small
+# machine has cores.
+TESTFLAGS ?= -p 4 -parallel 4
+
+# Packages whose tests all build and start programs. make test leaves them out.
+LONG_PKGS := ./cmd/dona-host ./examples/egress ./examples/plugins
+
+# Packages with files under the faults build tag.
+FAULT_PKGS := ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./host/audit/... \
+  ./host/rollout/... ./host/delivery/... ./host/pool/... ./plugins/... ./builtin/... \
+  ./cmd/dona/internal/scaffold ./examples/plugins ./examples/egress
+
+# $(call except,PATTERNS) lists every package that does not match the patterns.
+except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
 
 .PHONY: help
 help: ## list the targets
@@ -20,63 +38,78 @@ help: ## list the targets
 .PHONY: build
 build: ## build the programs into bin/
 	@mkdir -p $(BIN)
-	$(GO) build -trimpath -o $(BIN)/ ./cmd/...
+	$(GO) build -o $(BIN)/ ./cmd/...
 
 .PHONY: run
-run: build ## the main job on this machine: a canary rolls out, a bad one rolls back
+run: build ## run the canary demo: one promotion and one rollback
 	@$(BIN)/dona demo
 
 .PHONY: demo
-demo: run ## the same as run
+demo: run ## alias for run
 
 .PHONY: egress
-egress: build ## the egress plane on this machine: curl through gateways while things are killed
-	@$(GO) build -trimpath -o $(BIN)/ ./examples/egress
+egress: build ## run the egress demo: proxied requests while processes are killed
+	@$(GO) build -o $(BIN)/ ./examples/egress
 	@$(BIN)/egress -bin $(BIN)
 
 .PHONY: test
-test: build prometheus redis ## build and test everything, under 10 minutes on 2 cores
-	@$(MAKE) --no-print-directory chromium || echo 'going on: what is tested with a browser is left out'
-	$(GO) vet ./...
-	cd examples/bench && $(GO) vet ./...
-	$(GO) test -timeout 9m ./...
+test: ## run the quick tests; requires only Go and make
+	@.ci/install $(SERVERS) || true
+	@.ci/test $@ -short -timeout 20m $(TESTFLAGS) $(call except,$(LONG_PKGS))
+	@echo 'Packages left to make test-long: $(LONG_PKGS)'
+
+.PHONY: test-long
+test-long: tools ## run the quick and the long tests; EXCEPT=PACKAGES leaves some out
+	@.ci/test $@ -timeout 30m $(TESTFLAGS) $(call except,$(EXCEPT))
 
 .PHONY: race
-race: prometheus redis ## the tests under the race detector
-	$(GO) test -race -parallel 3 -timeout 20m $(PKGS)
+race: tools ## run the quick and the long tests with the race detector; requires a C compiler
+	@.ci/test $@ -race -timeout 30m $(TESTFLAGS) $(call except,./proto/...)
 
 .PHONY: faults
-faults: redis iproute chromium ## faults made on real processes; REPEAT=1 for many seeds
-	$(GO) test -tags faults -count=1 -timeout 30m ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./host/audit/... ./host/rollout/... ./host/delivery/... ./host/pool/... ./plugins/... ./builtin/... ./cmd/dona/internal/scaffold ./examples/plugins ./examples/egress
+faults: tools ## run the fault injection tests; REPEAT=1 runs more rounds
+	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(FAULT_PKGS)
+
+.PHONY: compat
+compat: ## check the API, stored data and clients against the last release
+	@.ci/install redis-server || true
+	@.ci/compat
+
+.PHONY: tools
+tools: ## install the servers and clients that the long tests use, where possible
+	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]
 
 .PHONY: fuzz-short
-fuzz-short: ## each fuzz target for 20 seconds
+fuzz-short: ## run each fuzz target for 20 seconds
 	@$(GO) list ./... | while read -r pkg; do \
 	  for f in $$($(GO) test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 	    echo "$$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f\$$" -fuzztime 20s $$pkg; \
 	  done; done
 
 .PHONY: bench
-bench: redis ## figures beside their peers; JOB=name runs one
+bench: ## run the benchmarks and update docs/performance.md; JOB=NAME runs one
+	@.ci/install redis-server redis-sentinel nginx wrk
 	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/performance.md
 
 .PHONY: bench-gateway
-bench-gateway: proxies ## the gateway beside HAProxy, Squid and a program of net/http
+bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
+	@.ci/install haproxy squid
 	cd examples/bench && $(GO) run . -job gateway -write ../../docs/performance.md
 
 .PHONY: cover
-cover: prometheus redis ## test coverage, by package
-	@mkdir -p $(CACHE)
-	$(GO) test -timeout 9m -coverprofile=$(CACHE)/cover.out $(PKGS)
+cover: tools ## report test coverage by package
+	@.ci/test $@ -timeout 30m -coverprofile=$(CACHE)/cover.out $(TESTFLAGS) $(call except,./proto/...)
 	$(GO) tool cover -func=$(CACHE)/cover.out | tail -1
 
 .PHONY: lint
-lint: ## gofmt, vet and the linters of .golangci.yml
+lint: ## run gofmt, go vet and the linters in .golangci.yml
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
-	$(TOOL) golangci-lint run ./...
+	$(GO) vet -tags compat ./...
+	$(GO) -C examples/bench vet ./...
+	$(TOOL) golangci-lint run --build-tags compat ./...
 
 .PHONY: cross
-cross: ## build for the other platforms
+cross: ## cross-compile for Linux on ARM, macOS and Windows
 	GOOS=linux GOARCH=arm64 $(GO) build ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build ./...
 	GOOS=windows GOARCH=amd64 $(GO) build ./sdk/... ./cmd/dona
@@ -86,79 +119,42 @@ proto: $(BUF) ## generate Go code from the .proto files
 	$(BUF) generate
 
 .PHONY: docs
-docs: ## write docs/api-control-plane.md and docs/api-egress.md from the contract and the code
+docs: ## generate the API reference pages in docs/
 	$(GO) run ./host/api/internal/apiref
 
 .PHONY: proto-check
-proto-check: $(BUF) ## generated code is fresh, nothing published breaks
+proto-check: $(BUF) ## check that generated code is current and the protocol is compatible
 	$(BUF) generate
-	@git diff --exit-code -- proto || { echo 'generated code was not fresh: commit what make proto makes'; exit 1; }
-	@test -z "$$(git status --porcelain -- proto)" || { git status --short -- proto; echo 'make proto makes files that are not committed'; exit 1; }
+	@git diff --exit-code -- proto || { echo 'generated code is out of date: run make proto and commit the result'; exit 1; }
+	@test -z "$$(git status --porcelain -- proto)" || { git status --short -- proto; echo 'these generated files are not committed'; exit 1; }
 	$(BUF) breaking --against proto/baseline.binpb
 
 .PHONY: proto-baseline
-proto-baseline: $(BUF) ## at a release: what the next one must not break
+proto-baseline: $(BUF) ## record the protocol baseline for a release
 	$(BUF) build -o proto/baseline.binpb
 
 $(BUF):
-	@command -v npm >/dev/null || { echo 'npm is needed for buf, the protobuf compiler: install Node.js'; exit 1; }
+	@.ci/install node npm
 	npm install --no-fund --no-audit --loglevel=error --prefix $(CACHE)/npm @bufbuild/buf@$(BUF_VER)
 
-.PHONY: prometheus
-prometheus:
-	@command -v prometheus >/dev/null || { \
-	  command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] && \
-	  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends prometheus; } >$${TMPDIR:-/tmp}/dona-apt.log 2>&1; } || \
-	  { echo 'the tests need a Prometheus server: install the package prometheus so that it is on the PATH'; exit 1; }
-
-# Installed without being started: the tests start their own.
-.PHONY: redis
-redis:
-	@{ command -v redis-server && command -v redis-sentinel; } >/dev/null || { \
-	  command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] && \
-	  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends redis-server redis-sentinel; } >$${TMPDIR:-/tmp}/dona-apt.log 2>&1; } || \
-	  { echo 'the tests need Redis: install redis-server and redis-sentinel so that they are on the PATH'; exit 1; }
-
-.PHONY: iproute
-iproute:
-	@command -v ip >/dev/null || { \
-	  command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] && \
-	  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends iproute2; } >$${TMPDIR:-/tmp}/dona-apt.log 2>&1; } || \
-	  { echo 'the tests need ip(8) for networks of their own: install iproute2 so that it is on the PATH'; exit 1; }
-
-.PHONY: chromium
-chromium:
-	@{ command -v chromium || command -v chromium-browser || command -v google-chrome || command -v google-chrome-stable || command -v chromium-headless-shell; } >/dev/null || { \
-	  command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] && \
-	  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends chromium; } >$${TMPDIR:-/tmp}/dona-apt.log 2>&1; } || \
-	  { echo 'the tests of the egress plane need a browser: install the package chromium so that it is on the PATH'; exit 1; }
-
 .PHONY: egress-clients
-egress-clients: chromium ## curl, git, Go, Node.js and a browser through gateways and each kind of proxy
-	@command -v npm >/dev/null || { echo 'npm is needed for a client: install Node.js'; exit 1; }
+egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium
+	@.ci/install chromium curl git node npm
 	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix examples/egress/testdata/node
 	EGRESS_CLIENTS=all $(GO) test -count=1 -run 'TestClients$$' ./examples/egress
 
-# The gateway's peers, installed without being started.
-.PHONY: proxies
-proxies:
-	@{ command -v haproxy && command -v squid; } >/dev/null || { \
-	  command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] && \
-	  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends haproxy squid; } >$${TMPDIR:-/tmp}/dona-apt.log 2>&1; } || \
-	  { echo 'the gateway is measured beside HAProxy and Squid: install haproxy and squid so that they are on the PATH'; exit 1; }
-
 .PHONY: node-client
-node-client: ## the Node.js example agrees with Go: buckets, checksums, decisions
-	@command -v npm >/dev/null || { echo 'npm is needed for the example: install Node.js'; exit 1; }
+node-client: ## test the Node.js client example against the Go SDK
+	@.ci/install node npm
 	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix examples/node-client
 	$(GO) test -count=1 -run TestNode ./sdk/dona
 
 .PHONY: node-plugin
-node-plugin: ## the Node.js example of a plugin keeps the promises of one
-	@command -v npm >/dev/null || { echo 'npm is needed for the example: install Node.js'; exit 1; }
+node-plugin: ## run the conformance suite on the Node.js plugin example
+	@.ci/install node npm
 	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix examples/plugins/node-http
 	$(GO) test -count=1 -run TestNode ./examples/plugins
 
 .PHONY: clean
-clean: ## remove what the targets made
+clean: ## remove bin/, .cache/ and the development store in .dona/
 	rm -rf $(BIN) $(CACHE) .dona

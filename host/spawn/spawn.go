@@ -95,7 +95,7 @@ func (s *Spawner) Start(name, path string, args, environ []string, log io.WriteC
 	}
 	if err != nil {
 		log.Close()
-		return nil, fmt.Errorf("%s does not start: %w", name, err)
+		return nil, fmt.Errorf("failed to start %s: %w", name, err)
 	}
 	go func() {
 		c.err = c.cmd.Wait()
@@ -189,7 +189,7 @@ func Tail(path string) string {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			return "it wrote nothing"
+			return "no log output"
 		}
 		return err.Error()
 	}
@@ -197,7 +197,7 @@ func Tail(path string) string {
 		raw = raw[len(raw)-most:]
 	}
 	if len(raw) == 0 {
-		return "it wrote nothing"
+		return "no log output"
 	}
-	return "the end of its log: " + string(raw)
+	return "last log output: " + string(raw)
 }

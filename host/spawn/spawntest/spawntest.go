@@ -28,10 +28,10 @@ import (
 func Build(t *testing.T, packages ...string) string {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("runs a demonstration with real processes")
+		t.Skip("long test")
 	}
 	if runtime.GOOS != "linux" {
-		t.Skip("looks for processes left behind in /proc")
+		t.Skip("requires Linux")
 	}
 	dir := t.TempDir()
 	if err := built.into(dir, packages); err != nil {

@@ -1,6 +1,6 @@
 // Package redistest starts real Redis servers for tests, on loopback, with their
 // data in a directory of the test's: one server, or a master with replicas and
-// Sentinels. A test needs the programs redis-server and redis-sentinel on the PATH.
+// Sentinels. A test is skipped if the program it starts is not on PATH.
 package redistest
 
 import (
@@ -52,7 +52,7 @@ func Start(t testing.TB, settings ...string) *Server {
 func start(t testing.TB, program string, n *Network, settings ...string) *Server {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
-		t.Fatalf("%v: install it with make redis", err)
+		t.Skip("missing tool: " + program)
 	}
 	s := &Server{t: t, Dir: t.TempDir(), program: program, settings: settings}
 	t.Cleanup(s.Kill)
