@@ -121,6 +121,9 @@ function apply(held, frame) {
   }
   const sum = checksum(next);
   if (!sum.equals(frame.checksum)) throw new Error(`checksum of version ${frame.version} is ${sum.toString('hex')}, announced was ${frame.checksum.toString('hex')}`);
+  // The checksum does not cover basis points.
+  const points = next.weights.reduce((a, w) => a + w.basis_points, 0);
+  if (points !== 0 && points !== 10000) throw new Error(`basis_points of the weights must add up to 10000, got ${points}`);
   return { ...next, form: FULL };
 }
 
@@ -153,14 +156,15 @@ function decide(s, request) {
   let typeErrors = 0;
   let out;
   for (const f of [...s.flags].sort((a, b) => Buffer.compare(Buffer.from(a.flag), Buffer.from(b.flag)))) {
-    const judges = f.disabled || f.hash_version > 1 ? undefined : prepared(f);
+    const limit = f.rollout_percent * 100 + f.rollout_fraction;
+    const judges = f.disabled || f.hash_version > 1 || f.rollout_fraction > 99 || limit > 10000 ? undefined : prepared(f);
     if (!judges) continue;
     const rule = f.targeting.find((t, i) => {
       const verdict = judges[i](attributes[t.attribute]);
       if (verdict === WRONG_TYPE) typeErrors++;
       return verdict === true;
     });
-    const inside = f.rollout_percent >= 100 || (unit !== '' && bucket(unit, f.flag) < f.rollout_percent * 100);
+    const inside = f.rollout_percent >= 100 || (unit !== '' && bucket(unit, f.flag) < limit);
     const variant = rule ? rule.variant : inside ? f.rollout_variant : '';
     if (variant === '') {
       exposures.push({ flag: f.flag, variant: '', reason: REASON.DEFAULT });
@@ -175,10 +179,15 @@ function decide(s, request) {
     pool = legal.filter((e) => usable(e.variant));
     out = { kind: new Set(pool.map((e) => e.variant)).size === 1 ? 'only_variant' : 'weight' };
   } else if (!out) {
-    const shares = s.weights.filter((w) => w.weight > 0 && usable(w.variant));
+    const fractional = s.weights.some((w) => w.basis_points > 0);
+    const eligible = s.weights.filter((w) => usable(w.variant));
+    const shares = eligible.map((w) => ({ variant: w.variant, weight: fractional ? w.basis_points : w.weight })).filter((w) => w.weight > 0);
+    const standby = eligible.find((w) => w.standby);
+    if (shares.length === 0 && standby) shares.push({ variant: standby.variant, weight: 1 });
+    const salt = s.weights[0].salt ? `/${s.weights[0].salt}` : '';
     const total = shares.reduce((a, w) => a + w.weight, 0);
     if (total === 0) throw new Error('unavailable: no variant with weight has an endpoint that may serve');
-    const place = (unit !== '' ? bucket(unit, `@weights/${s.service}`) : Math.floor(Math.random() * 10000)) * total;
+    const place = (unit !== '' ? bucket(unit, `@weights/${s.service}${salt}`) : Math.floor(Math.random() * 10000)) * total;
     let end = 0;
     out = { kind: 'weight', variant: shares.find((w) => place < (end += w.weight) * 10000).variant };
   }

@@ -6,13 +6,12 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
+	"github.com/dodona-project/dodona/sdk/internal/link"
 	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
@@ -39,7 +38,7 @@ type Client struct {
 type host struct {
 	place   int // in the client's list
 	address string
-	conn    *grpc.ClientConn
+	conn    *link.Pool
 	release func() error
 
 	mu      sync.Mutex
@@ -107,6 +106,7 @@ func (c *Client) Service(serviceName string) *Service {
 	}
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), fresh: make(chan struct{}), save: make(chan struct{}, 1)}
 	s.changed.Store(&watchStatus{})
+	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.streamGrace, c.reporter.Open
 	c.services[serviceName] = s
 	switch err := name.Service(serviceName); {
 	case err != nil:

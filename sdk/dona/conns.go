@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -24,7 +23,7 @@ var shared = struct {
 }{byAddress: map[string]*sharedConn{}}
 
 type sharedConn struct {
-	conn  *grpc.ClientConn
+	conn  *link.Pool
 	users int
 }
 
@@ -60,14 +59,14 @@ func connect(address string, o *options) (*host, error) {
 	}}, nil
 }
 
-func newConn(address string, o *options) (*grpc.ClientConn, error) {
-	return link.New(address, link.Options{Credentials: o.credentials, Dialer: o.dialer})
+func newConn(address string, o *options) (*link.Pool, error) {
+	return link.NewPool(address, link.Options{Credentials: o.credentials, Dialer: o.dialer})
 }
 
 // api returns a host's control plane once it is connected, with less patience when there
 // is another one to ask.
 func (c *Client) api(ctx context.Context, h *host) (donav1.ControlPlaneClient, error) {
-	switch err := link.Ready(ctx, h.conn, c.another(h)); {
+	switch err := link.Ready(ctx, h.conn.ClientConn, c.another(h)); {
 	case errors.Is(err, link.ErrClosed):
 		return nil, ErrClosed
 	case err != nil:

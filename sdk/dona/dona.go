@@ -44,6 +44,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
@@ -134,12 +135,44 @@ func (p *Pick) Done(o Outcome) {
 		return
 	}
 	p.program.Observe(p.index, o.Latency, o.Success)
+	if o.Success {
+		p.load.ResetFailures()
+	} else {
+		p.service.noteFailure(p.program, p.index)
+	}
 	p.load.End()
 	p.load = nil
 	p.service.client.reporter.Outcome(p.program, p.index, report.Outcome(o))
 	if p.ended != nil {
 		p.ended(o, true)
 	}
+}
+
+// Abandon ends a call that the caller cancelled after waiting for the endpoint. It is
+// neither a success nor a failure; rollouts compare its rate between variants. Report
+// an expired deadline with Done, as a failure.
+func (p *Pick) Abandon(waited time.Duration) {
+	if p.load != nil {
+		p.service.client.reporter.Abandoned(p.program, p.index, waited)
+		p.Cancel()
+	}
+}
+
+// report ends the pick of a tracked call.
+func (p *Pick) report(r flight.Result) {
+	switch r.Class {
+	case flight.Unreported:
+		p.Cancel()
+	case flight.Abandoned:
+		p.Abandon(r.Latency)
+	default:
+		p.Done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code})
+	}
+}
+
+func init() {
+	flight.SetOf = func(service any) *flight.Set { return &service.(*Service).calls }
+	flight.Report = func(pick any, r flight.Result) { pick.(*Pick).report(r) }
 }
 
 // Cancel ends a pick that was not used: nothing is reported.

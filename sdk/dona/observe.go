@@ -15,7 +15,8 @@ import (
 // must not block and must be safe for concurrent use.
 type Observer interface {
 	// Decided is called after each decision. What it returns is called when the pick
-	// ends, with used false when nothing was sent; nil = nobody wants to know. It is
+	// ends, with used false when it was cancelled or abandoned;
+	// nil = nobody wants to know. It is
 	// not called when the decision is an error.
 	Decided(ctx context.Context, o Observation) (ended func(o Outcome, used bool))
 	// Evaluated is called after each Service.Flag that found the flag.

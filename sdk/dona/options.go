@@ -33,6 +33,8 @@ type options struct {
 	interval      time.Duration
 	log           *slog.Logger
 	observer      Observer // nil = nobody
+	outliers      OutlierConfig
+	streamGrace   time.Duration
 	random        func() float64
 }
 
@@ -83,12 +85,24 @@ func WithReportInterval(d time.Duration) Option { return func(o *options) { o.in
 // WithLogger sets where the client logs; nowhere without it.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
+// WithStreamGrace closes streams once their variant has been quarantined or without
+// traffic for d, so that callers reconnect to another variant. They do not count as
+// failures. By default streams stay open. gRPC connections also need
+// donagrpc.WithStreams.
+func WithStreamGrace(d time.Duration) Option { return func(o *options) { o.streamGrace = d } }
+
 func newOptions(opts []Option) (*options, error) {
 	o := &options{credentials: insecure.NewCredentials(), interval: time.Second, log: slog.New(slog.DiscardHandler), random: rand.Float64}
 	for _, opt := range opts {
 		opt(o)
 	}
 	o.interval = max(o.interval, 10*time.Millisecond)
+	if err := o.outliers.normalize(); err != nil {
+		return nil, err
+	}
+	if o.streamGrace < 0 {
+		return nil, fmt.Errorf("stream grace period must not be negative, got %v", o.streamGrace)
+	}
 	if o.callerService != "" {
 		if err := name.Service(o.callerService); err != nil {
 			return nil, fmt.Errorf("caller service %w", err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
@@ -21,6 +22,10 @@ type Service struct {
 	current         atomic.Pointer[state]
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
+
+	calls     flight.Set
+	outliers  outliers
+	confirmed confirmations
 
 	readyOnce, freshOnce sync.Once
 	ready                chan struct{} // closed with the first snapshot, from anywhere
@@ -80,6 +85,9 @@ func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) 
 	p := st.program
 	var res decide.Result
 	p.DecideInto(&req, &res)
+	if res.Err == nil && !s.acquire(st, &req, &res) {
+		return s.Pick(ctx, req)
+	}
 	if res.TypeErrors != 0 {
 		s.attributeErrors.Add(uint64(res.TypeErrors))
 	}
@@ -98,11 +106,66 @@ func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) 
 	d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
 	pick.service, pick.program, pick.index = s, p, res.Endpoint
 	pick.load = res.Load
-	pick.load.Begin()
 	if s.client.opts.observer != nil {
 		pick.ended = s.observe(ctx, p, res, req.Unit, pick)
 	}
 	return pick, nil
+}
+
+// acquire avoids ejected endpoints and counts the call as in flight. It fails if the
+// snapshot was replaced meanwhile, because the endpoint may already have been
+// reported as drained.
+func (s *Service) acquire(st *state, req *Request, res *decide.Result) bool {
+	if res.Load.Ejected() {
+		st.program.Avoid(req, res, *s.outliers.ids.Load())
+	}
+	res.Load.Begin()
+	if s.current.Load() != st {
+		res.Load.End()
+		return false
+	}
+	return true
+}
+
+// Failover picks another endpoint for a request that was not sent or is safe to
+// repeat. from is the failed pick's decision; add its endpoint to req.Tried. Failover
+// stays in the same variant while that has an untried endpoint, then uses a variant
+// with weight, then one on standby. Residency and quarantine always apply.
+func (s *Service) Failover(ctx context.Context, req Request, from Decision) (Pick, error) {
+	return s.failover(ctx, req, from, false)
+}
+
+// failover prefers the other variants if leave is set.
+func (s *Service) failover(ctx context.Context, req Request, from Decision, leave bool) (pick Pick, err error) {
+	if err := ctx.Err(); err != nil {
+		return pick, err
+	}
+	st := s.current.Load()
+	if st == nil {
+		return pick, s.noData()
+	}
+	p := st.program
+	res := p.Failover(&req, from.Variant, leave)
+	d := &pick.Decision
+	d.Kind, d.Reason = res.Kind, res.Reason
+	if res.Err == nil {
+		if !s.acquire(st, &req, &res) {
+			return s.failover(ctx, req, from, leave)
+		}
+		pick.Endpoint = p.Endpoint(res.Endpoint)
+		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load
+		if d.Variant = pick.Endpoint.Variant; d.Variant == from.Variant {
+			*d = from
+		}
+	}
+	d.ConfigVersion, d.Stale = p.Version(), st.stale
+	if res.View.Constrained() {
+		s.client.reporter.Decision(p, &res, "", req.ID) // audit only: the first pick recorded the exposures
+	}
+	if s.client.opts.observer != nil {
+		pick.ended = s.observe(ctx, p, res, req.Unit, pick)
+	}
+	return pick, res.Err
 }
 
 // Explain decides a request on the current snapshot and says what each stage saw.

@@ -38,7 +38,7 @@ func TestTransport(t *testing.T) {
 		Flags: []*donav1.FlagRule{{Flag: "beta", Service: "checkout",
 			Targeting: []*donav1.TargetingRule{{Attribute: "tester", Values: []string{"yes"}, Variant: "v2"}}}},
 	})
-	c := dial(t, h.address)
+	c := dial(t, h.address, dona.WithOutlierEjection(dona.OutlierConfig{Disabled: true}))
 	client := &http.Client{Transport: c.Transport(dona.TransportConfig{})}
 	t.Cleanup(client.CloseIdleConnections)
 	do := func(ctx context.Context, method, url string, body io.Reader) (string, error) {
@@ -76,16 +76,10 @@ func TestTransport(t *testing.T) {
 	if got := strings.Join(room, ""); got != "" {
 		t.Errorf("the caller's list was written to: %q", room)
 	}
-	refused := 0
-	for range 20 { // a body that is used up goes to one endpoint only
-		if got, err := do(t.Context(), "POST", "http://checkout/x", io.MultiReader(strings.NewReader("order"))); err != nil {
-			refused++
-		} else if got != "b checkout order" {
-			t.Fatalf("POST: %q", got)
+	for range 20 { // an unread body fails over without GetBody
+		if got, err := do(t.Context(), "POST", "http://checkout/x", io.MultiReader(strings.NewReader("order"))); err != nil || got != "b checkout order" {
+			t.Fatalf("POST: %q, %v", got, err)
 		}
-	}
-	if refused == 0 || refused == 20 {
-		t.Errorf("%d of 20 bodies that cannot be sent again were refused: want about half", refused)
 	}
 	if _, err := do(t.Context(), "GET", "http://checkout/broken", nil); err != nil {
 		t.Error(err)
@@ -109,9 +103,9 @@ func TestTransport(t *testing.T) {
 				codes[fmt.Sprint(o.EndpointId, " ", o.Success, " ", o.Code)] += max(1, o.Count)
 			}
 		}
-		return codes["b true 200"] == 80-uint32(refused) && codes["c true 200"] == 20 && codes["b false 500"] == 1
+		return codes["b true 200"] == 80 && codes["c true 200"] == 20 && codes["b false 500"] == 1
 	})
-	if codes["a false unreachable"] < uint32(refused) {
+	if codes["a false unreachable"] < 40 {
 		t.Errorf("outcomes: %v", codes)
 	}
 }

@@ -262,10 +262,9 @@ func (s *Service) keep(ctx context.Context) {
 // use decides by what is held from now on, as a host holds it too.
 func (s *Service) use(program *decide.Program, h *host) {
 	s.changed.Store(&watchStatus{host: h.address})
-	s.current.Store(&state{program: program})
+	s.apply(program)
 	s.tell()
 	s.open(true)
-	s.client.reporter.Applied(s.name, s.held.version())
 }
 
 // problem notes a snapshot that was refused on a stream that goes on.

@@ -242,6 +242,10 @@ func (p *Program) byWeights(req *Request, row *bucket.Row, v *View, res *Result,
 		if trace != nil {
 			trace.weighted(p, v, nil, 0, false)
 		}
+		if len(v.fallbacks) > 0 { // only standby variants are left
+			res.Reason = donav1.Reason_REASON_DEFAULT
+			return v.pools[v.fallbacks[0]]
+		}
 		return nil
 	}
 	// A place on the line of all usable weights: sticky for a unit, in list order.

@@ -66,7 +66,7 @@ func (p *Program) EvaluateFlag(key string, req *Request) (FlagResult, error) {
 	}
 	res.Variant = p.variants[hit.variant].name
 	res.Endpoint = v.pools[hit.variant].members[0]
-	res.Everyone = hit.kind == KindFlagRollout && f.percent == 100
+	res.Everyone = hit.kind == KindFlagRollout && f.limit == bucket.Buckets
 	res.Ruled = len(f.rules) > 0
 	return res, nil
 }

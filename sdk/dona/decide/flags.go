@@ -11,9 +11,9 @@ import (
 // flag is a prepared flag rule.
 type flag struct {
 	rules   []rule
-	percent uint32
-	variant int32 // of the rollout; -1 = a variant that no endpoint has
-	slot    int32 // of the key among those prepared; -1 = hashed when asked for
+	limit   uint32 // first bucket outside the cohort
+	variant int32  // of the rollout; -1 = a variant that no endpoint has
+	slot    int32  // of the key among those prepared; -1 = hashed when asked for
 	off     off
 
 	key  string
@@ -124,7 +124,7 @@ func (p *Program) evaluate(f *flag, req *Request, facts *[maxFacts]fact, row *bu
 			return hit{KindFlagTargeting, r.variant, int32(i)}
 		}
 	}
-	if f.percent >= 100 || f.percent > 0 && req.Unit != "" && f.bucket(row) < f.percent*bucket.PerPercent {
+	if f.limit >= bucket.Buckets || f.limit > 0 && req.Unit != "" && f.bucket(row) < f.limit {
 		return hit{KindFlagRollout, f.variant, -1}
 	}
 	return hit{}
@@ -151,7 +151,7 @@ func (c *compiler) keys() {
 	for i := range p.flags {
 		f := &p.flags[i]
 		f.slot = -1
-		if f.off == offNot && f.percent > 0 && f.percent < 100 && len(keys) <= maxPrepared {
+		if f.off == offNot && f.limit > 0 && f.limit < bucket.Buckets && len(keys) <= maxPrepared {
 			f.slot = int32(len(keys))
 			keys = append(keys, f.key)
 		}
@@ -220,7 +220,8 @@ func (r *rule) has(value uint32) bool {
 // flag prepares a rule and never fails: a rule that cannot be followed switches its flag off
 // and leaves the others alone.
 func (c *compiler) flag(f *donav1.FlagRule) flag {
-	out := flag{key: f.GetFlag(), percent: f.GetRolloutPercent(), name: f.GetRolloutVariant(), variant: c.variant(f.GetRolloutVariant())}
+	out := flag{key: f.GetFlag(), limit: f.GetRolloutPercent()*bucket.PerPercent + f.GetRolloutFraction(),
+		name: f.GetRolloutVariant(), variant: c.variant(f.GetRolloutVariant())}
 	if f.GetDisabled() {
 		out.off = offDisabled
 		return out
@@ -233,8 +234,10 @@ func (c *compiler) flag(f *donav1.FlagRule) flag {
 		return broken("hash_version %d is unknown: this client has 1", f.GetHashVersion())
 	case f.GetRolloutPercent() > 100:
 		return broken("rollout_percent is %d: allowed are 0 to 100", f.GetRolloutPercent())
-	case f.GetRolloutPercent() > 0 && f.GetRolloutVariant() == "":
-		return broken("rollout_variant is empty at %d %%", f.GetRolloutPercent())
+	case f.GetRolloutFraction() >= bucket.PerPercent || out.limit > bucket.Buckets:
+		return broken("rollout_fraction must be between 0 and 99, and 0 at 100%%, got %d", f.GetRolloutFraction())
+	case out.limit > 0 && f.GetRolloutVariant() == "":
+		return broken("rollout_variant is empty at %g%%", percent(out.limit))
 	}
 	matchers, err := match.Compile(f.GetTargeting())
 	if err != nil {

@@ -30,7 +30,9 @@ type Program struct {
 	texts      []string          // the same, in order
 	weights    []weight
 	weightsKey string
-	keys       *bucket.Table // weights first, then flags
+	fractional bool            // weights are in basis points
+	routed     map[string]bool // by variant; see Withdrawn
+	keys       *bucket.Table   // weights first, then flags
 	policy     []string
 	ruleID     string
 	plan       *donav1.Plan
@@ -61,6 +63,7 @@ type weight struct {
 	name    string
 	variant int32 // -1 = no endpoint has it
 	weight  uint32
+	standby bool
 }
 
 // Compile prepares a snapshot. loads keeps the calls in flight across snapshots
@@ -104,7 +107,9 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 	if err := c.flags(s); err != nil {
 		return nil, err
 	}
-	loads.Retain(func(id string) bool { _, ok := c.ids[id]; return ok })
+	c.routes(s.GetQuarantinedVariants())
+	// An endpoint that registers again must find its calls in flight still counted.
+	loads.Retain(func(id string) bool { _, ok := c.ids[id]; return ok || loads.Get(id).InFlight() > 0 })
 	p.base = p.newView(nil, nil)
 	p.views.Store(&map[uint64]*View{})
 	return p, nil
@@ -156,14 +161,34 @@ func (c *compiler) endpoints(s *donav1.ConfigSnapshot, loads *plan.Loads) error 
 	return nil
 }
 
+const maxSalt = 256
+
 func (c *compiler) weights(s *donav1.ConfigSnapshot) error {
+	// The checksum does not cover basis points or the salt, so check their ranges.
+	var points uint64
+	for _, w := range s.GetWeights() {
+		points += uint64(w.GetBasisPoints())
+	}
+	if c.p.fractional = points > 0; c.p.fractional && points != bucket.Buckets {
+		return fmt.Errorf("basis_points of the weights must add up to %d, got %d", bucket.Buckets, points)
+	}
+	if all := s.GetWeights(); len(all) > 0 && all[0].GetSalt() != "" {
+		if n := len(all[0].GetSalt()); n > maxSalt {
+			return fmt.Errorf("salt of the weights must be at most %d bytes, got %d", maxSalt, n)
+		}
+		c.p.weightsKey += "/" + all[0].GetSalt()
+	}
 	seen := map[string]struct{}{}
 	for _, w := range s.GetWeights() {
 		if _, twice := seen[w.GetVariant()]; twice {
 			return fmt.Errorf("variant %q is twice in the weights", w.GetVariant())
 		}
 		seen[w.GetVariant()] = struct{}{}
-		c.p.weights = append(c.p.weights, weight{name: w.GetVariant(), variant: c.variant(w.GetVariant()), weight: w.GetWeight()})
+		share := w.GetWeight()
+		if c.p.fractional {
+			share = w.GetBasisPoints()
+		}
+		c.p.weights = append(c.p.weights, weight{name: w.GetVariant(), variant: c.variant(w.GetVariant()), weight: share, standby: w.GetStandby()})
 	}
 	return nil
 }

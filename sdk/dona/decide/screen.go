@@ -68,10 +68,10 @@ func (c *compiler) screen() {
 			}
 		}
 		switch {
-		case f.percent >= 100:
+		case f.limit >= bucket.Buckets:
 			s.always |= bit
-		case f.percent > 0:
-			s.limits = append(s.limits, f.percent*bucket.PerPercent)
+		case f.limit > 0:
+			s.limits = append(s.limits, f.limit)
 			s.gates = append(s.gates, uint8(i))
 		}
 	}

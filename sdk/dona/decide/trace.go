@@ -172,11 +172,13 @@ func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
 
 func (f *flag) cohort(req *Request) string {
 	if req.Unit == "" {
-		return fmt.Sprintf("no unit; cohort of %d %%", f.percent)
+		return fmt.Sprintf("no unit; cohort of %g %%", percent(f.limit))
 	}
-	return fmt.Sprintf("unit has bucket %d; cohort of %d %% is below %d",
-		bucket.Bucket(req.Unit, f.key), f.percent, f.percent*bucket.PerPercent)
+	return fmt.Sprintf("unit has bucket %d; cohort of %g %% is below %d",
+		bucket.Bucket(req.Unit, f.key), percent(f.limit), f.limit)
 }
+
+func percent(basisPoints uint32) float64 { return float64(basisPoints) / bucket.PerPercent }
 
 func (t *Trace) unweighted(p *Program, v *View) {
 	switch {
@@ -193,8 +195,14 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 	var detail []string
 	for _, w := range p.weights {
 		line := fmt.Sprintf("%s %d", w.name, w.weight)
+		if p.fractional {
+			line = fmt.Sprintf("%s %g", w.name, percent(w.weight))
+		}
+		if w.standby {
+			line += " (standby)"
+		}
 		switch {
-		case w.weight == 0:
+		case w.weight == 0 && !w.standby:
 			line += ": never by weight"
 		case w.variant < 0 || v.pools[w.variant] == nil:
 			line += ": no endpoint that may serve"
@@ -202,6 +210,10 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 			line += ": quarantined"
 		}
 		detail = append(detail, line)
+	}
+	if chosen == nil && len(v.fallbacks) > 0 {
+		t.add("weights", "falls back to standby variant "+p.variants[v.fallbacks[0]].name, detail...)
+		return
 	}
 	if chosen == nil {
 		t.add("weights", "none usable", detail...)

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"hash/maphash"
 	"maps"
 	"slices"
@@ -29,6 +30,7 @@ type View struct {
 	all        *pool   // all variants that can serve
 	shares     []share // usable weights in list order
 	shareTotal uint64
+	fallbacks  []int32 // variants for failover: those with weight, heaviest first, then standby
 
 	nothing   refusal
 	noVariant error
@@ -134,13 +136,24 @@ func (p *Program) newView(requested, ingress []string) *View {
 			all = append(all, m...)
 			v.only, v.all = int32(i), v.pools[i]
 			serving++
+			if len(p.weights) == 0 {
+				v.fallbacks = append(v.fallbacks, int32(i))
+			}
 		}
 	}
 	if serving > 1 {
 		v.only, v.all = -1, p.newPool(all)
 	}
+	usable := func(w weight) bool {
+		return w.variant >= 0 && v.pools[w.variant] != nil && !p.variants[w.variant].quarantined
+	}
+	for _, w := range slices.SortedStableFunc(slices.Values(p.weights), func(a, b weight) int { return cmp.Compare(b.weight, a.weight) }) {
+		if (w.weight > 0 || w.standby) && usable(w) {
+			v.fallbacks = append(v.fallbacks, w.variant)
+		}
+	}
 	for _, w := range p.weights {
-		if w.weight > 0 && w.variant >= 0 && v.pools[w.variant] != nil && !p.variants[w.variant].quarantined {
+		if w.weight > 0 && usable(w) {
 			v.shareTotal += uint64(w.weight)
 			v.shares = append(v.shares, share{w.variant, v.shareTotal})
 		}

@@ -32,13 +32,14 @@ type connections struct {
 
 // connection is one to an address, shared by the endpoints that have it.
 type connection struct {
-	sub   balancer.SubConn
-	ready atomic.Bool // state is Ready, for pickers
+	sub    balancer.SubConn
+	ready  atomic.Bool // state is Ready, for pickers
+	failed atomic.Bool // since it was created or last ready, so calls do not wait for it
 
 	// Owned by the balancer.
-	ids    []string // of the endpoints at the address
-	state  connectivity.State
-	failed bool // since it was made or was ready: what it does now is no reason to wait
+	ids     []string // of the endpoints at the address
+	state   connectivity.State
+	drained bool // all endpoints at the address are draining
 }
 
 func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
@@ -51,17 +52,24 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	b.found = found
 	was := b.byAddress
 	b.byAddress = make(map[string]*connection, len(s.ResolverState.Endpoints))
+	serving := make(map[string]bool, len(found.endpoints))
+	for i := range found.endpoints {
+		if e := &found.endpoints[i]; !found.calls.Draining(e.ID) {
+			serving[e.Address] = true
+		}
+	}
 	var made []*connection
 	for _, e := range s.ResolverState.Endpoints {
 		for _, a := range e.Addresses {
 			c := was[a.Addr]
-			if c == nil {
+			// An endpoint that returns from a graceful restart skips the reconnect backoff.
+			if c == nil || c.drained && serving[a.Addr] && c.failed.Load() {
 				if c = b.connection(a); c == nil {
 					continue
 				}
 				made = append(made, c)
 			}
-			c.ids = nil
+			c.ids, c.drained = nil, !serving[a.Addr]
 			b.byAddress[a.Addr] = c
 		}
 	}
@@ -91,7 +99,8 @@ func (b *connections) connection(a resolver.Address) *connection {
 	c := &connection{state: connectivity.Idle}
 	//nolint:staticcheck // there is no other way; one address is what it will take
 	sub, err := b.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
-		StateListener: func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
+		HealthCheckEnabled: true,
+		StateListener:      func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
 	})
 	if err != nil {
 		b.problem = err
@@ -107,7 +116,7 @@ func (b *connections) count(c *connection) {
 		return
 	}
 	b.unready[c] = struct{}{}
-	if !c.failed {
+	if !c.failed.Load() {
 		b.waiting++
 	}
 }
@@ -115,7 +124,7 @@ func (b *connections) count(c *connection) {
 func (b *connections) uncount(c *connection) {
 	if _, there := b.unready[c]; there {
 		delete(b.unready, c)
-		if !c.failed {
+		if !c.failed.Load() {
 			b.waiting--
 		}
 	}
@@ -132,9 +141,9 @@ func (b *connections) moved(address string, c *connection, s balancer.SubConnSta
 	c.ready.Store(c.state == connectivity.Ready)
 	switch c.state {
 	case connectivity.Ready:
-		c.failed = false
+		c.failed.Store(false)
 	case connectivity.TransientFailure:
-		c.failed = true
+		c.failed.Store(true)
 		b.problem = s.ConnectionError
 	}
 	b.count(c)
@@ -160,13 +169,12 @@ func (b *connections) publish() {
 	if b.found == nil {
 		return
 	}
-	p := &picker{found: b.found, byAddress: b.byAddress, ready: len(b.byAddress) - len(b.unready), waiting: b.waiting > 0,
-		away: b.away(), problem: b.problem}
+	p := &picker{found: b.found, byAddress: b.byAddress, ready: len(b.byAddress) - len(b.unready), away: b.away(), problem: b.problem}
 	state := connectivity.TransientFailure
 	switch {
 	case p.ready > 0:
 		state = connectivity.Ready
-	case p.waiting:
+	case b.waiting > 0:
 		state = connectivity.Connecting
 	}
 	b.cc.UpdateState(balancer.State{ConnectivityState: state, Picker: p})

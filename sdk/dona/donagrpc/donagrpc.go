@@ -10,7 +10,8 @@
 //
 // The resolver gives gRPC the endpoints of the newest snapshot; the balancer keeps
 // a connection to each and asks dona.Service.Pick for each call. An endpoint that
-// is not connected is left out as long as its variant has another one. One that
+// is not connected is left out as long as its variant has another one; if all its
+// connections have failed, the call counts against it and fails over. An endpoint that
 // leaves the snapshot gets no new calls, and those that run on its connection end
 // in peace. How a call went is reported with its latency.
 //
@@ -26,11 +27,12 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
-	"google.golang.org/grpc/codes"
+	_ "google.golang.org/grpc/health" // without it gRPC ignores healthCheckConfig
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // Scheme is that of the targets: dona:///<service>.
@@ -47,7 +49,7 @@ type Config struct {
 	// Failure reports whether an error that ended a call, never nil, counts against
 	// its endpoint. nil = when its code is UNKNOWN, DEADLINE_EXCEEDED,
 	// UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. A call that its caller
-	// cancelled counts neither way.
+	// cancelled is reported as abandoned.
 	Failure func(error) bool
 	// ServiceConfig is a service config of gRPC as JSON, for retries and timeouts.
 	// It takes the place of grpc.WithDefaultServiceConfig, which gRPC ignores for
@@ -107,13 +109,7 @@ func newBuilder(client *dona.Client, config Config) *builder {
 
 // failure is the default of Config.Failure: the codes by which a server says that
 // it is at fault.
-func failure(err error) bool {
-	switch status.Code(err) {
-	case codes.Unknown, codes.DeadlineExceeded, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss:
-		return true
-	}
-	return false
-}
+func failure(err error) bool { return flight.GRPCStatus(status.Code(err)).Failure }
 
 func (b *builder) Scheme() string { return Scheme }
 
@@ -129,9 +125,10 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 	if config.Err != nil {
 		return nil, fmt.Errorf("Config.ServiceConfig: %w", config.Err)
 	}
+	service := b.client.Service(target.Endpoint())
 	r := &watcher{
 		cc:     cc,
-		route:  &route{service: b.client.Service(target.Endpoint()), config: b.config, failed: &failed{}},
+		route:  &route{service: service, config: b.config, calls: flight.SetOf(service)},
 		config: config,
 		ended:  make(chan struct{}),
 	}

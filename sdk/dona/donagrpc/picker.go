@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // picker decides calls over the connections as they were when it was made. The
@@ -23,11 +22,10 @@ type picker struct {
 	byAddress map[string]*connection
 	ready     int      // of them, those that were connected when the picker was made
 	away      []string // ids of endpoints that were not, when they are few
-	waiting   bool     // a connection may become ready soon
-	problem   error    // why others do not
+	problem   error    // why the last connection failed
 
-	once    sync.Once
-	allAway []string // as away, however many
+	once sync.Once
+	down []string // see allDown
 }
 
 // When many are away, which is so at the start and when a network is cut, they are
@@ -37,166 +35,157 @@ const (
 	turns   = 32 // decisions for one attempt of a call, when more are away
 )
 
-// everyAway returns the ids of all endpoints that are not connected. To leave out so
-// many is slow, and better than to fail.
-func (p *picker) everyAway() []string {
+// allDown returns the IDs of all endpoints whose connection has failed.
+func (p *picker) allDown() []string {
 	p.once.Do(func() {
 		for i := range p.endpoints {
-			if c := p.byAddress[p.endpoints[i].Address]; c == nil || !c.ready.Load() {
-				p.allAway = append(p.allAway, p.endpoints[i].ID)
+			if c := p.byAddress[p.endpoints[i].Address]; c != nil && c.failed.Load() {
+				p.down = append(p.down, p.endpoints[i].ID)
 			}
 		}
 	})
-	return p.allAway
+	return p.down
 }
-
-// errNotConnected is for calls whose variant has endpoints, none of them connected.
-var errNotConnected = errors.New("no endpoint of the variant is connected")
 
 // Pick decides one attempt of a call. Errors without a status let calls that wait
 // for readiness wait, and end others with UNAVAILABLE.
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	if p.ready == 0 && p.waiting {
-		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
-	}
 	req := p.config.Request(info.Ctx, info.FullMethodName)
-	asked := req.Tried
-	if failed := p.failed.of(info.Ctx); len(failed) > 0 {
-		req.Tried = slices.Concat(asked, p.away, failed)
-		result, err := p.pick(info, req)
-		var out *dona.UnavailableError
-		if !errors.As(err, &out) && !errors.Is(err, errNotConnected) && !errors.Is(err, balancer.ErrNoSubConnAvailable) {
+	h := p.rpcs.resume(info.Ctx)
+	if len(h.tried) > 0 {
+		retry := req
+		retry.Tried = slices.Concat(req.Tried, h.tried)
+		if result, err := p.pick(info, retry, &h); !unavailable(err) {
 			return result, err
 		}
-		// All that are connected were tried: better once more than not at all.
+		// Every connected endpoint was tried, so allow one to be tried again.
 	}
-	req.Tried = asked
-	if len(p.away) > 0 {
-		req.Tried = slices.Concat(asked, p.away)
-	}
-	return p.pick(info, req)
+	return p.pick(info, req, &h)
 }
 
-func (p *picker) pick(info balancer.PickInfo, req dona.Request) (balancer.PickResult, error) {
-	missed := len(p.away) > 0 // an endpoint was left out because it is not connected
-	for turn := range turns + 1 {
-		if turn == turns {
-			if p.waiting {
-				break
-			}
-			req.Tried = slices.Concat(req.Tried, p.everyAway())
+func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (balancer.PickResult, error) {
+	ctx, parked := info.Ctx, h.parked
+	h.parked = nil
+	pick, err := p.decide(ctx, req, parked, len(h.tried) > 0)
+	if err != nil {
+		err = pickError(err)
+	} else if err = p.skipFailed(ctx, req, &pick, h); err == nil {
+		if at := p.connected(ctx, req, &pick); at != nil {
+			unpark(parked)
+			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).done}, nil
 		}
-		pick, err := p.service.Pick(info.Ctx, req)
-		if err != nil {
-			return balancer.PickResult{}, p.refused(err, missed)
+		p.park(ctx, &pick, parked)
+		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
+	}
+	unpark(parked)
+	return balancer.PickResult{}, err
+}
+
+// decide keeps a parked call's pick while its snapshot is current. Deciding again
+// would move waiting calls off a variant that cannot connect, without a trace.
+func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, retry bool) (dona.Pick, error) {
+	if parked != nil {
+		if parked.pick.Decision.ConfigVersion == p.service.Status().Version {
+			return parked.pick, nil
 		}
-		at, known := p.byAddress[pick.Endpoint.Address]
-		if known && at.ready.Load() {
-			c := &call{pick: pick, route: p.route, ctx: info.Ctx, began: time.Now()}
-			return balancer.PickResult{SubConn: at.sub, Done: c.done}, nil
+		parked.pick.Cancel()
+	}
+	pick, err := p.service.Pick(ctx, req)
+	if retry && unavailable(err) {
+		return p.service.Failover(ctx, req, pick.Decision)
+	}
+	return pick, err
+}
+
+// skipFailed replaces a pick whose connection has failed. A variant with no other
+// connection is charged with one failure per RPC.
+func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pick, h *history) error {
+	for turn := 0; ; turn++ {
+		if at := p.byAddress[pick.Endpoint.Address]; at == nil || !at.failed.Load() {
+			return nil
 		}
-		pick.Cancel()
-		if !known {
-			// The snapshot is newer than this picker: the next one is on its way.
-			return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
-		}
-		missed = true
 		req.Tried = append(slices.Clip(req.Tried), pick.Endpoint.ID)
+		if turn == turns || turn == 0 && len(p.away) > 0 {
+			req.Tried = append(req.Tried, p.allDown()...)
+		}
+		next, err := p.service.Failover(ctx, req, pick.Decision)
+		if variant := pick.Endpoint.Variant; next.Endpoint.Variant == variant || ctx.Err() != nil || slices.Contains(h.unreachable, variant) {
+			pick.Cancel()
+		} else {
+			h.unreachable = append(slices.Clip(h.unreachable), variant)
+			p.rpcs.update(ctx, func(kept *history) { kept.unreachable = h.unreachable })
+			c := p.newCall(ctx, pick)
+			p.calls.Begin(&c.Call)
+			c.end(flight.Unreachable, flight.Status{})
+		}
+		if unavailable(err) && p.problem != nil {
+			// As text: a wrapped status would end calls that wait for readiness.
+			return fmt.Errorf("%w; last connection error: %s", err, p.problem.Error())
+		} else if err != nil {
+			return pickError(err)
+		}
+		*pick = next
 	}
-	return balancer.PickResult{}, p.refused(errNotConnected, true)
 }
 
-// refused says what becomes of a call for which there is no endpoint.
-func (p *picker) refused(err error, missed bool) error {
-	var denied *dona.DeniedError
-	var out *dona.UnavailableError
+// connected returns the pick's connection if it is ready. Otherwise it moves the pick
+// to a ready endpoint of the same variant, or returns nil.
+func (p *picker) connected(ctx context.Context, req dona.Request, pick *dona.Pick) *connection {
+	if at := p.byAddress[pick.Endpoint.Address]; at == nil || at.ready.Load() {
+		return at // nil: the snapshot is newer than this picker, and another picker will follow
+	}
+	req.Tried = slices.Concat(req.Tried, p.away, []string{pick.Endpoint.ID})
+	for turn := 0; turn < turns && p.ready > 0; turn++ {
+		next, err := p.service.Failover(ctx, req, pick.Decision)
+		if err != nil || next.Endpoint.Variant != pick.Endpoint.Variant {
+			next.Cancel()
+			break
+		}
+		if at := p.byAddress[next.Endpoint.Address]; at != nil && at.ready.Load() {
+			pick.Cancel()
+			*pick = next
+			return at
+		}
+		next.Cancel()
+		req.Tried = append(req.Tried, next.Endpoint.ID)
+	}
+	return nil
+}
+
+// park tracks a call that waits for its connection, continuing an earlier wait for
+// the same variant.
+func (p *picker) park(ctx context.Context, pick *dona.Pick, c *call) {
+	if c != nil && c.Variant == pick.Endpoint.Variant {
+		c.pick = *pick
+	} else {
+		unpark(c)
+		c = p.newCall(ctx, pick)
+		p.calls.Begin(&c.Call)
+	}
+	p.rpcs.update(ctx, func(h *history) { h.parked = c })
+}
+
+// unpark stops tracking a wait whose pick was taken over or ended.
+func unpark(c *call) {
+	if c != nil {
+		c.End(flight.Completed, flight.Status{})
+	}
+}
+
+func unavailable(err error) bool {
+	return err != nil && errors.As(err, new(*dona.UnavailableError))
+}
+
+// pickError translates the error of a decision for gRPC.
+func pickError(err error) error {
 	switch {
-	case errors.As(err, &denied):
+	case errors.As(err, new(*dona.DeniedError)):
 		return status.Error(codes.PermissionDenied, err.Error())
-	case errors.As(err, &out), errors.Is(err, errNotConnected):
-		if missed && p.waiting {
-			return balancer.ErrNoSubConnAvailable
-		}
-		if missed && p.problem != nil {
-			// As text: a status inside would end calls that wait for readiness.
-			return fmt.Errorf("%w; the last connection that failed: %s", err, p.problem.Error())
-		}
+	case unavailable(err):
 		return err
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return status.FromContextError(err).Err()
 	}
-	// The request itself is wrong, like a unit with a zero byte. gRPC lets no
-	// picker say INVALID_ARGUMENT.
+	// The request is invalid, but gRPC does not let a picker return INVALID_ARGUMENT.
 	return status.Error(codes.Internal, err.Error())
-}
-
-// call is one attempt of a call, on its way.
-type call struct {
-	pick  dona.Pick
-	route *route
-	ctx   context.Context
-	began time.Time
-}
-
-func (c *call) done(info balancer.DoneInfo) {
-	code := status.Code(info.Err)
-	unsent := info.Err == nil && !info.BytesSent && !info.BytesReceived
-	if unsent || code == codes.Canceled && c.ctx.Err() != nil {
-		// The connection was lost before the call was sent, or the caller has left:
-		// it says nothing about the endpoint.
-		c.pick.Cancel()
-		return
-	}
-	if info.Err != nil {
-		c.route.failed.add(c.ctx, c.pick.Endpoint.ID)
-	}
-	c.pick.Done(dona.Outcome{
-		Success: info.Err == nil || !c.route.config.Failure(info.Err),
-		Latency: time.Since(c.began),
-		Code:    code.String(),
-	})
-}
-
-// failed remembers which endpoints the attempts of running calls failed on. gRPC
-// gives a picker no name for a call, but all attempts of one share the channel that
-// ends with the call, and no other call has it.
-type failed struct {
-	some   atomic.Int64 // calls in it
-	mu     sync.Mutex
-	byCall map[<-chan struct{}][]string
-}
-
-// of returns the ids of endpoints that the call of ctx has failed on.
-func (f *failed) of(ctx context.Context) []string {
-	if f.some.Load() == 0 {
-		return nil
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.byCall[ctx.Done()]
-}
-
-// add notes a failure until the call ends.
-func (f *failed) add(ctx context.Context, id string) {
-	call := ctx.Done()
-	if call == nil || ctx.Err() != nil {
-		return
-	}
-	f.mu.Lock()
-	tried, there := f.byCall[call]
-	if f.byCall == nil {
-		f.byCall = map[<-chan struct{}][]string{}
-	}
-	f.byCall[call] = append(slices.Clip(tried), id)
-	f.mu.Unlock()
-	if there {
-		return
-	}
-	f.some.Add(1)
-	context.AfterFunc(ctx, func() {
-		f.mu.Lock()
-		delete(f.byCall, call)
-		f.mu.Unlock()
-		f.some.Add(-1)
-	})
 }

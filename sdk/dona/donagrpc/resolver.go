@@ -8,13 +8,15 @@ import (
 	"google.golang.org/grpc/serviceconfig"
 
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // route is what the calls of one connection are decided by.
 type route struct {
 	service *dona.Service
 	config  Config
-	failed  *failed
+	calls   *flight.Set
+	rpcs    histories
 }
 
 // found is what the resolver tells the balancer, as an attribute of its state.

@@ -42,8 +42,26 @@ const MinMaxLoad = 101
 type Load struct {
 	inFlight atomic.Int64
 	latency  atomic.Uint64 // an estimate; 0 = never measured
-	_        [112]byte
+	failures atomic.Int64  // consecutive
+	ejected  atomic.Bool
+	_        [100]byte
 }
+
+// AddFailure counts a failed call and returns the number of consecutive failures.
+func (l *Load) AddFailure() int64 { return l.failures.Add(1) }
+
+// ResetFailures ends a run of failures.
+func (l *Load) ResetFailures() {
+	if l.failures.Load() != 0 {
+		l.failures.Store(0)
+	}
+}
+
+// SetEjected marks the endpoint as an outlier. A Picker ignores the mark.
+func (l *Load) SetEjected(ejected bool) { l.ejected.Store(ejected) }
+
+// Ejected returns the value last given to SetEjected.
+func (l *Load) Ejected() bool { return l.ejected.Load() }
 
 // Begin counts one call more, End one less.
 func (l *Load) Begin() { l.inFlight.Add(1) }

@@ -9,10 +9,13 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// Bounds of one batch. A host takes 4,096 items; the rest is for applied versions.
+// Bounds of one batch.
 // A batch that is full of one thing still has room for the others.
 const (
-	maxCalls     = 2048
+	maxItems     = 4096 // the host's limit
+	maxCalls     = maxItems - maxExposures - maxAudits - maxApplied - maxOpen
+	maxApplied   = 128
+	maxOpen      = 256
 	maxExposures = 1024
 	maxAudits    = 896
 	maxCode      = 32
@@ -21,19 +24,21 @@ const (
 
 // gather is a batch in the making: equal things are folded into one.
 type gather struct {
-	calls     map[callKey]*uint32
+	calls     map[callKey]*uint32 // successes
+	failures  map[callKey]*uint32 // and abandoned calls; they share maxCalls with the successes
 	exposures map[exposureKey]*exposed
 	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
 }
 
 type callKey struct {
-	program  *decide.Program
-	endpoint int32
-	success  bool
-	latency  uint64 // microseconds, rounded
-	second   int64
-	code     string
+	program   *decide.Program
+	endpoint  int32
+	success   bool
+	abandoned bool
+	latency   uint64 // microseconds, rounded
+	second    int64
+	code      string
 }
 
 // exposureKey is a unit on a snapshot. Flags are told apart by bits, so that a
@@ -68,20 +73,23 @@ type auditKey struct {
 }
 
 func newGather() *gather {
-	return &gather{calls: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{}}
+	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{}}
 }
 
-func (g *gather) items() int { return len(g.calls) + g.exposed + len(g.audits) }
+func (g *gather) items() int { return len(g.calls) + len(g.failures) + g.exposed + len(g.audits) }
 
 func (g *gather) half() bool {
-	return len(g.calls) > maxCalls/2 || g.exposed > maxExposures/2 || len(g.audits) > maxAudits/2
+	return len(g.calls)+len(g.failures) > maxCalls/2 || g.exposed > maxExposures/2 || len(g.audits) > maxAudits/2
 }
 
 // add takes in one event and returns how many things had no room.
 func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	if e.view == nil {
-		k := callKey{e.program, e.endpoint, e.success, round(uint64(e.latency)), now.Unix(), clean(e.text, maxCode)}
-		return count(g.calls, k, maxCalls)
+		k := callKey{e.program, e.endpoint, e.success, e.denied, round(uint64(e.latency)), now.Unix(), clean(e.text, maxCode)}
+		if !e.success {
+			return g.addFailure(k)
+		}
+		return count(g.calls, k, maxCalls-len(g.failures))
 	}
 	if e.unitLen != 0 {
 		lost += g.expose(e, now)
@@ -91,6 +99,22 @@ func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	if e.view.Constrained() && (e.denied || e.endpoint >= 0) {
 		k := auditKey{e.program, e.view, e.endpoint, e.denied, now.Unix(), clean(e.text, maxID)}
 		lost += count(g.audits, k, maxAudits)
+	}
+	return lost
+}
+
+// addFailure makes room for a failed or abandoned call, first by rounding its latency
+// down to a power of two and then by evicting a success.
+func (g *gather) addFailure(k callKey) (lost uint64) {
+	if len(g.failures) > maxCalls/2 && k.latency > 0 {
+		k.latency = 1 << (bits.Len64(k.latency) - 1)
+	}
+	lost = count(g.failures, k, maxCalls)
+	if len(g.calls)+len(g.failures) > maxCalls {
+		for success, n := range g.calls {
+			delete(g.calls, success)
+			return uint64(*n)
+		}
 	}
 	return lost
 }
@@ -189,12 +213,18 @@ func round(us uint64) uint64 {
 
 // fill turns what was gathered into the items of a batch.
 func (g *gather) fill(b *donav1.StatsBatch, caller string) {
-	for k, n := range g.calls {
-		e := k.program.Endpoint(k.endpoint)
-		b.Calls = append(b.Calls, &donav1.CallOutcome{
-			Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
-			UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: *n,
-		})
+	for _, calls := range []map[callKey]*uint32{g.calls, g.failures} {
+		for k, n := range calls {
+			list := &b.Calls
+			if k.abandoned {
+				list = &b.Abandoned
+			}
+			e := k.program.Endpoint(k.endpoint)
+			*list = append(*list, &donav1.CallOutcome{
+				Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
+				UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: *n,
+			})
+		}
 	}
 	for k, x := range g.exposures {
 		digest := k.unit.digest()

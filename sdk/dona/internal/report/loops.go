@@ -114,9 +114,9 @@ func (r *Reporter) gatherMore() (closing bool) {
 	defer timer.Stop()
 	for {
 		r.mu.Lock()
-		half := r.next.half()
+		now := r.next.half() || r.urgent
 		r.mu.Unlock()
-		if half {
+		if now {
 			return false
 		}
 		select {
@@ -134,15 +134,16 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	r.mu.Lock()
 	g := r.next
 	applied := r.applied
-	if g.items() == 0 && len(applied) == 0 {
+	open := r.takeOpen(maxItems - maxApplied - g.items())
+	r.urgent, r.taken = false, time.Now()
+	if g.items() == 0 && len(applied) == 0 && len(open) == 0 {
 		r.mu.Unlock()
 		return nil
 	}
 	r.next, r.applied = newGather(), map[string]standing{}
 	r.mu.Unlock()
-	b := &donav1.StatsBatch{}
+	b := &donav1.StatsBatch{Open: open}
 	g.fill(b, r.cfg.Caller)
-	const maxApplied = 128 // keeps the batch within what a host takes
 	for service, told := range applied {
 		if len(b.Applied)+len(told) > maxApplied {
 			r.mu.Lock()
@@ -170,7 +171,7 @@ const sendTimeout = 10 * time.Second
 // forgot): then it goes on under a new id, and deliver returns true.
 func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	retry := backoff.Backoff{Random: r.cfg.Random}
-	items := uint64(len(b.Calls) + len(b.Exposures) + len(b.Audits))
+	items := uint64(len(b.Calls) + len(b.Abandoned) + len(b.Exposures) + len(b.Audits))
 	lose := func(why error) {
 		r.dropped.Add(items)
 		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)

@@ -2,7 +2,8 @@
 // outcomes, flag exposures, residency audits and which snapshots are in use.
 //
 // Noting something never blocks and allocates nothing: it goes into a bounded
-// queue, and what does not fit is dropped and counted. One goroutine folds equal
+// queue, and what does not fit is dropped and counted, except for failures.
+// One goroutine folds equal
 // things together; another sends one batch at a time. A batch has a sequence and
 // is sent again with the same content until a host answered, so that it counts
 // once. While it is on its way the next one gathers, up to a bound.
@@ -62,11 +63,14 @@ type Reporter struct {
 	dropped  atomic.Uint64 // beside what the rings lost
 	reported atomic.Uint64
 
-	mu      sync.Mutex // guards next; never taken by Decision or Outcome
+	mu      sync.Mutex // guards next; a caller takes it only for a failure that found its queue full
 	next    *gather
-	applied map[string]standing // by service: what a host was not told yet
-	due     chan struct{}       // something waits to be sent
-	there   chan struct{}       // a host has just been heard of
+	applied map[string]standing            // by service: what a host was not told yet
+	open    map[string][]*donav1.OpenCalls // by service
+	urgent  bool                           // send without waiting for the interval
+	taken   time.Time                      // when the last batch was made
+	due     chan struct{}                  // something waits to be sent
+	there   chan struct{}                  // a host has just been heard of
 
 	closing    chan struct{}
 	closeOnce  sync.Once
@@ -80,7 +84,8 @@ type Reporter struct {
 // New starts a reporter. Close it.
 func New(cfg Config) *Reporter {
 	r := &Reporter{cfg: cfg, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), next: newGather(), applied: map[string]standing{},
-		due: make(chan struct{}, 1), there: make(chan struct{}, 1), closing: make(chan struct{}), folded: make(chan struct{}), sent: make(chan struct{})}
+		open: map[string][]*donav1.OpenCalls{},
+		due:  make(chan struct{}, 1), there: make(chan struct{}, 1), closing: make(chan struct{}), folded: make(chan struct{}), sent: make(chan struct{})}
 	for i := range r.rings {
 		r.rings[i] = newRing(ringSize)
 	}
@@ -124,7 +129,7 @@ func (r *Reporter) Stats() Stats {
 
 // Decision notes a decision that had a unit or a constraint.
 func (r *Reporter) Decision(p *decide.Program, res *decide.Result, unit, id string) {
-	e, at := r.claim()
+	e, at := r.claim(1)
 	if e == nil {
 		return
 	}
@@ -145,7 +150,7 @@ var noEndpoints = &decide.View{}
 
 // Evaluation notes that a unit was exposed to one flag.
 func (r *Reporter) Evaluation(p *decide.Program, res *decide.FlagResult, unit string) {
-	e, at := r.claim()
+	e, at := r.claim(1)
 	if e == nil {
 		return
 	}
@@ -161,14 +166,41 @@ func (r *Reporter) Evaluation(p *decide.Program, res *decide.FlagResult, unit st
 
 // Outcome notes how a call to an endpoint of p went.
 func (r *Reporter) Outcome(p *decide.Program, endpoint int32, o Outcome) {
-	e, at := r.claim()
-	if e == nil {
+	if !o.Success {
+		r.unsuccessful(p, endpoint, o, false)
 		return
 	}
-	e.program, e.view, e.endpoint = p, nil, endpoint
+	if e, at := r.claim(1); e != nil {
+		e.setOutcome(p, endpoint, o, false)
+		e.turn.Store(at + 1)
+		r.rouse(at)
+	}
+}
+
+// Abandoned records a call that its caller cancelled while waiting for the endpoint.
+func (r *Reporter) Abandoned(p *decide.Program, endpoint int32, waited time.Duration) {
+	r.unsuccessful(p, endpoint, Outcome{Latency: waited}, true)
+}
+
+// unsuccessful bypasses a full queue: losing failures could promote a bad canary.
+func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, abandoned bool) {
+	if e, at := r.claim(0); e != nil {
+		e.setOutcome(p, endpoint, o, abandoned)
+		e.turn.Store(at + 1)
+		r.rouse(at)
+		return
+	}
+	var e event
+	e.setOutcome(p, endpoint, o, abandoned)
+	r.mu.Lock()
+	r.dropped.Add(r.next.add(&e, time.Now()))
+	r.mu.Unlock()
+	signal(r.due)
+}
+
+func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandoned bool) {
+	e.program, e.view, e.endpoint, e.denied = p, nil, endpoint, abandoned
 	e.success, e.latency, e.text = o.Success, uint32(min(max(0, o.Latency.Microseconds()), math.MaxUint32)), o.Code
-	e.turn.Store(at + 1)
-	r.rouse(at)
 }
 
 // rouse wakes the folder when it sleeps, and hurries it each time half a ring was
@@ -199,6 +231,17 @@ func (s standing) then(a *donav1.AppliedConfig) standing {
 // report that waits for one is tried again at once.
 func (r *Reporter) Applied(service string, version uint64) {
 	r.tell(&donav1.AppliedConfig{Service: service, Version: version})
+	signal(r.there)
+}
+
+// Draining is Applied for a snapshot with draining endpoints, of which busy still have
+// calls in flight. It is sent immediately, because their shutdown waits for it.
+func (r *Reporter) Draining(service string, version uint64, busy []string) {
+	r.mu.Lock()
+	r.applied[service] = r.applied[service].then(&donav1.AppliedConfig{Service: service, Version: version, BusyEndpoints: busy})
+	r.urgent = true
+	r.mu.Unlock()
+	signal(r.due)
 	signal(r.there)
 }
 

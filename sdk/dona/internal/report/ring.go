@@ -22,7 +22,7 @@ type event struct {
 	flag     int32  // of a decision
 	latency  uint32 // of an outcome, microseconds
 	reason   uint8
-	denied   bool
+	denied   bool // of a decision; for an outcome, abandoned
 	success  bool
 	unitLen  int8 // bytes in unit; -1 = unit holds a digest
 
@@ -132,7 +132,8 @@ const (
 // goroutine keeps to one ring, which its stack's address chooses: lines that were last
 // written by another core are what noting costs. When that ring is full it tries
 // another one, so that a single goroutine has more than one ring.
-func (r *Reporter) claim() (*event, uint64) {
+// If both are full, it adds loss to the count of lost events.
+func (r *Reporter) claim(loss uint64) (*event, uint64) {
 	var here byte
 	i := uint64(uintptr(unsafe.Pointer(&here))>>11) * 0x9e3779b97f4a7c15 >> (64 - ringBits)
 	if e, at := r.rings[i].claim(); e != nil {
@@ -141,7 +142,7 @@ func (r *Reporter) claim() (*event, uint64) {
 	q := r.rings[i^1]
 	e, at := q.claim()
 	if e == nil {
-		q.lost.Add(1)
+		q.lost.Add(loss)
 	}
 	return e, at
 }

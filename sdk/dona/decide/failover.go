@@ -1,0 +1,101 @@
+package decide
+
+import (
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/plan"
+)
+
+// Failover picks an untried endpoint after an attempt on variant from has failed.
+// It tries that variant, then the others with weight, then the standby variants.
+// With leave, from comes last. Residency and quarantine always apply.
+func (p *Program) Failover(req *Request, from string, leave bool) Result {
+	v := p.view(req.Regions, req.IngressRegions)
+	res := Result{View: v, Endpoint: -1, Flag: -1, Kind: KindWeight, Reason: donav1.Reason_REASON_DEFAULT}
+	if v.legal == 0 {
+		res.Kind, res.Err = v.nothing.kind, v.nothing.err
+		return res
+	}
+	own := int32(-1)
+	if !p.Withdrawn(from) {
+		own = int32(slices.IndexFunc(p.variants, func(x variant) bool { return x.name == from }))
+	}
+	if !leave && p.pickFrom(own, req, req.Tried, &res) {
+		return res
+	}
+	for _, other := range v.fallbacks {
+		if other != own && p.pickFrom(other, req, req.Tried, &res) {
+			return res
+		}
+	}
+	if !leave || !p.pickFrom(own, req, req.Tried, &res) {
+		res.Kind, res.Err = KindUnavailable, v.noneLeft
+	}
+	return res
+}
+
+// Avoid moves a successful Result to an endpoint of the same variant that is not in
+// ids. It leaves the Result unchanged if there is none.
+func (p *Program) Avoid(req *Request, res *Result, ids []string) {
+	if len(req.Tried) > 0 {
+		var buffer [16]string
+		ids = append(append(buffer[:0], ids...), req.Tried...)
+	}
+	p.pickFrom(p.details[res.Endpoint].variant, req, ids, res)
+}
+
+func (p *Program) pickFrom(variant int32, req *Request, exclude []string, res *Result) bool {
+	if variant < 0 || res.View.pools[variant] == nil {
+		return false
+	}
+	from := res.View.pools[variant]
+	i, load := from.picker.Choose(p.hashKey(req), exclude)
+	if load != nil {
+		res.Endpoint, res.Load = from.members[i], load
+	}
+	return load != nil
+}
+
+// Withdrawn reports whether a variant is quarantined, or is left out of the traffic
+// split without being on standby or selected by a flag.
+func (p *Program) Withdrawn(variant string) bool {
+	if routed, known := p.routed[variant]; known {
+		return !routed
+	}
+	return len(p.weights) > 0
+}
+
+func (c *compiler) routes(quarantined []string) {
+	routed := map[string]bool{}
+	for _, w := range c.p.weights {
+		routed[w.name] = w.weight > 0 || w.standby
+	}
+	for i := range c.p.flags {
+		f := &c.p.flags[i]
+		if f.off == offNot && f.limit > 0 {
+			routed[f.name] = true
+		}
+		for j := range f.rules {
+			routed[f.rules[j].name] = true
+		}
+	}
+	for _, name := range quarantined {
+		routed[name] = false
+	}
+	c.p.routed = routed
+}
+
+// Draining reports whether an endpoint receives no new calls.
+func (p *Program) Draining(i int32) bool { return p.details[i].weight == 0 }
+
+// Load returns the load of an endpoint.
+func (p *Program) Load(i int32) *plan.Load { return p.details[i].load }
+
+// VariantSize returns the number of eligible endpoints in an endpoint's variant.
+func (p *Program) VariantSize(i int32) int {
+	if pool := p.base.pools[p.details[i].variant]; pool != nil {
+		return len(pool.members)
+	}
+	return 0
+}

@@ -1,0 +1,104 @@
+package donagrpc
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+// call is one attempt of an RPC, or its wait for a connection.
+type call struct {
+	flight.Call
+	pick  dona.Pick
+	route *route
+	ctx   context.Context
+}
+
+func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
+	c := &call{pick: *pick, route: r, ctx: ctx}
+	c.Endpoint, c.Variant = pick.Endpoint.ID, pick.Endpoint.Variant
+	return c
+}
+
+// start tracks an attempt on a ready connection.
+func (r *route) start(info balancer.PickInfo, pick *dona.Pick) *call {
+	c := r.newCall(info.Ctx, pick)
+	if s, ok := info.Ctx.Value(streamKey{}).(*stream); ok && s.method == info.FullMethodName {
+		c.StreamMethod, c.Aborter = true, s
+		defer s.attempt.Store(c)
+	} else {
+		c.StreamMethod = streamingMethod(info.FullMethodName)
+	}
+	r.calls.Begin(&c.Call)
+	return c
+}
+
+func (c *call) end(how flight.Ending, status flight.Status) {
+	if result, first := c.End(how, status); first {
+		flight.Report(&c.pick, result)
+	}
+}
+
+func (c *call) done(info balancer.DoneInfo) {
+	if c.StreamMethod && info.BytesReceived {
+		c.Established()
+	}
+	how, result := c.classify(info)
+	if info.Err != nil && how != flight.CallerError {
+		c.route.rpcs.update(c.ctx, func(h *history) { h.tried = append(slices.Clip(h.tried), c.Endpoint) })
+	}
+	c.end(how, result)
+}
+
+func (c *call) classify(info balancer.DoneInfo) (flight.Ending, flight.Status) {
+	ok := flight.GRPCStatus(codes.OK)
+	if info.Err == nil {
+		if !info.BytesSent && !info.BytesReceived {
+			return flight.CallerError, ok // the connection closed first, and gRPC picks again
+		}
+		return flight.Completed, ok
+	}
+	s := status.Convert(info.Err)
+	code := s.Code()
+	how, interrupted := flight.Interrupted(c.ctx)
+	switch {
+	case code == codes.Canceled && (interrupted || s.Message() == "grpc: the client connection is closing"):
+		return how, ok
+	case code == codes.DeadlineExceeded && how == flight.Expired:
+		if c.StreamMethod && info.BytesReceived || c.route.config.Failure(info.Err) {
+			return how, ok
+		}
+	case !info.BytesSent, (!info.BytesReceived || c.StreamMethod) && startsWith(s, unsentErrors),
+		code == codes.ResourceExhausted && startsWith(s, sizeErrors):
+		return flight.CallerError, ok
+	}
+	failure := c.route.config.Failure(info.Err)
+	switch {
+	case failure && !info.BytesReceived:
+		return flight.Unreachable, ok
+	case failure && startsWith(s, connectionErrors):
+		return flight.Broken, ok
+	}
+	return flight.Completed, flight.Status{Code: code.String(), Failure: failure}
+}
+
+// grpc-go distinguishes its own errors from a server's status only by their text.
+var (
+	unsentErrors = []string{"grpc: error while marshaling", "grpc: error while compressing", "trying to send message larger",
+		"grpc: message too large", "SendMsg called after CloseSend", "the connection is draining",
+		"the stream is rejected because server is draining"}
+	sizeErrors       = []string{"grpc: received message", "grpc: message after decompression"}
+	connectionErrors = []string{"error reading from server", "closing transport due to", "transport is closing",
+		"connection error", "keepalive ping failed", "stream terminated by RST_STREAM"}
+)
+
+func startsWith(s *status.Status, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(s.Message(), prefix) })
+}

@@ -1,0 +1,98 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+const (
+	firstSnapshot = 2 * time.Second // how long the first request to a service waits for a snapshot
+	maxAttempts   = 3
+)
+
+var (
+	// ErrUpstreamTimeout means that an endpoint made no progress within the upstream timeout.
+	ErrUpstreamTimeout = flight.ErrTimeout
+	// ErrUploadStalled, wrapped in a *RequestError, means that the request body stopped arriving.
+	ErrUploadStalled = flight.ErrUploadStalled
+	// ErrVariantWithdrawn ends a stream that was closed because of WithStreamGrace.
+	ErrVariantWithdrawn = flight.ErrWithdrawn
+)
+
+// RequestError means that an HTTP request was invalid or its body could not be read.
+// It does not count against the endpoint.
+type RequestError struct{ Err error }
+
+// Error returns the message of the underlying error.
+func (e *RequestError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the underlying error.
+func (e *RequestError) Unwrap() error { return e.Err }
+
+// hop sends one HTTP request to a service, with failover.
+type hop struct {
+	service *Service
+	request Request
+	timeout time.Duration             // upstream timeout; 0 = none
+	failure func(*http.Response) bool // nil = default classification
+	inbound http.ResponseWriter       // set when proxying for an outside client
+
+	// Results of send.
+	endpoint Endpoint // of the last attempt
+	attempts int
+}
+
+// send tries up to maxAttempts endpoints. The last attempt prefers another variant.
+func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, error) {
+	ctx, body := req.Context(), req.Body
+	a := &attempt{hop: h, req: req}
+	var err error
+	if a.pick, err = h.pick(ctx); err != nil {
+		closeBody(body)
+		return nil, err
+	}
+	for {
+		h.endpoint = a.pick.Endpoint
+		h.attempts++
+		resp, retry, err := a.send(base, body)
+		if !retry || h.attempts == maxAttempts {
+			a.upload.release()
+			return resp, err
+		}
+		var next error
+		if hasBody(req) && !a.upload.reclaim() {
+			if req.GetBody == nil {
+				return nil, err
+			}
+			if body, next = req.GetBody(); next != nil {
+				return nil, errors.Join(err, next)
+			}
+		}
+		h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
+		from := a.pick.Decision
+		a = &attempt{hop: h, req: req}
+		if a.pick, next = h.service.failover(ctx, h.request, from, h.attempts == maxAttempts-1); next != nil {
+			closeBody(body)
+			return nil, errors.Join(err, next)
+		}
+	}
+}
+
+// pick decides, and waits briefly for the first snapshot of a service.
+func (h *hop) pick(ctx context.Context) (Pick, error) {
+	pick, err := h.service.Pick(ctx, h.request)
+	if !errors.Is(err, ErrNoData) {
+		return pick, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
+	defer cancel()
+	if err := h.service.Ready(ctx); err != nil {
+		return pick, err
+	}
+	return h.service.Pick(ctx, h.request)
+}

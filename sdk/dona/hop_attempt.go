@@ -1,0 +1,184 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+// attempt is one HTTP exchange with one endpoint. It also wraps the response body,
+// so that the pick lasts as long as the response.
+type attempt struct {
+	hop  *hop
+	req  *http.Request // as the caller made it
+	url  url.URL       // with the endpoint's address
+	pick Pick
+	call flight.Call
+
+	cancel       context.CancelCauseFunc // nil unless the attempt can be aborted
+	upload       *upload                 // nil without a body, or with one in memory
+	grpcDeadline time.Time
+	connecting   atomic.Bool
+	upgraded     atomic.Bool
+	grpc         bool // the response is gRPC and its status comes in the trailers
+
+	resp   *http.Response
+	body   io.ReadCloser
+	status flight.Status
+}
+
+// send makes the attempt. retry reports whether the request, apart from its body,
+// may be sent to another endpoint.
+func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.Response, retry bool, err error) {
+	out := a.outgoing(body)
+	a.hop.service.calls.Begin(&a.call)
+	if resp, err = base.RoundTrip(out); err == nil {
+		a.wrap(resp)
+		return resp, false, nil
+	}
+	how := a.ending(flight.Unreachable)
+	if invalidRequest(err) {
+		how = flight.CallerError
+	}
+	result := a.end(how, flight.Status{})
+	a.releaseContext()
+	switch {
+	case errors.Is(result.Aborted, ErrUploadStalled), how == flight.Unreachable && result.Class == flight.Unreported:
+		return nil, false, &RequestError{ErrUploadStalled}
+	case result.Aborted != nil:
+		return nil, false, result.Aborted
+	case a.upload.failure() != nil:
+		return nil, false, &RequestError{a.upload.failure()}
+	case how == flight.CallerError:
+		return nil, false, &RequestError{err}
+	}
+	var op *net.OpError
+	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
+	return nil, how == flight.Unreachable && (unsent || safeMethod(a.req.Method)), err
+}
+
+// outgoing prepares the tracked call and the request for the endpoint.
+func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
+	h, req, ctx := a.hop, a.req, a.req.Context()
+	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
+	if h.timeout > 0 || h.service.calls.Grace > 0 {
+		ctx, a.cancel = context.WithCancelCause(ctx)
+		a.call.Aborter = a
+	}
+	if isGRPC(contentType(req.Header)) {
+		a.call.Duplex, a.grpcDeadline = true, grpcDeadline(req.Header)
+	}
+	if req.URL.Scheme == "https" && !safeMethod(req.Method) {
+		// Handshake errors have no type that shows that nothing was sent.
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			GetConn: func(string) { a.connecting.Store(true) },
+			GotConn: func(httptrace.GotConnInfo) { a.connecting.Store(false) },
+		})
+	}
+	out := req.WithContext(ctx)
+	if h.inbound == nil {
+		out.Header = req.Header.Clone() // the application's base transport may add to it
+	}
+	if out.Host == "" {
+		out.Host = req.URL.Host
+	}
+	a.url = *req.URL
+	a.url.Host = a.pick.Endpoint.Address
+	out.URL, out.Body = &a.url, body
+	if hasBody(req) && !inMemory(req) {
+		a.upload = &upload{body: body, call: &a.call, ctx: ctx}
+		out.Body = a.upload
+	}
+	return out
+}
+
+// Abort implements flight.Aborter.
+func (a *attempt) Abort(cause error) {
+	a.cancel(cause)
+	// Cancelling interrupts neither an upgraded connection nor a request body read.
+	switch {
+	case a.upgraded.Load():
+		go closeBody(a.body)
+	case !errors.Is(cause, ErrUploadStalled):
+	case a.hop.inbound != nil:
+		_ = http.NewResponseController(a.hop.inbound).SetReadDeadline(time.Unix(1, 0))
+	default:
+		go closeBody(a.upload)
+	}
+}
+
+func (a *attempt) releaseContext() {
+	if a.cancel != nil {
+		a.cancel(nil)
+	}
+}
+
+// ending returns how the caller's side ended the attempt, or otherwise if it did not.
+func (a *attempt) ending(otherwise flight.Ending) flight.Ending {
+	how, interrupted := flight.Interrupted(a.req.Context())
+	if a.upload.failure() != nil {
+		if !a.call.Duplex {
+			return flight.CallerError
+		}
+		interrupted = true // a gRPC caller cancels by resetting its stream
+	}
+	select {
+	case <-a.req.Cancel: //nolint:staticcheck // deprecated, but callers still cancel with it
+		interrupted = true
+	default:
+	}
+	switch {
+	case !a.grpcDeadline.IsZero() && time.Until(a.grpcDeadline) <= 0:
+		if a.hop.inbound != nil {
+			return flight.Cancelled // outside clients must not be able to cause failures
+		}
+		return flight.Expired
+	case interrupted:
+		return how
+	}
+	return otherwise
+}
+
+func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
+	result, first := a.call.End(how, status)
+	if first {
+		a.pick.report(result)
+	}
+	return result
+}
+
+func safeMethod(method string) bool {
+	switch method {
+	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	}
+	return false
+}
+
+// invalidRequestErrors start the errors with which net/http rejects a request. They
+// have no exported types.
+var invalidRequestErrors = []string{
+	"invalid header field", "invalid trailer field", "invalid Trailer key", "invalid method", "invalid Host header",
+	"invalid HTTP header", "invalid HTTP trailer", "invalid request :path", "invalid Upgrade request header",
+	"invalid Connection request header", "invalid Transfer-Encoding request header", "invalid :protocol",
+	"unsupported protocol scheme", "nil Request.", "ContentLength=", "Request.ContentLength=", "idna: ",
+	"can't write control character", "request header list larger", "request body larger",
+}
+
+func invalidRequest(err error) bool {
+	text := err.Error()
+	for _, prefix := range []string{"net/http: HTTP/1.x transport connection broken: ", "net/http: ", "http: ", "http2: "} {
+		text = strings.TrimPrefix(text, prefix)
+	}
+	return slices.ContainsFunc(invalidRequestErrors, func(start string) bool { return strings.HasPrefix(text, start) })
+}

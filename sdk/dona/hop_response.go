@@ -1,0 +1,148 @@
+package dona
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+// wrap makes the attempt the body of its response.
+func (a *attempt) wrap(resp *http.Response) {
+	kind := contentType(resp.Header)
+	a.resp, a.body = resp, resp.Body
+	a.call.Responded(resp.ContentLength < 0)
+	resp.Body = a
+	if a.grpc = resp.StatusCode == http.StatusOK && isGRPC(kind); a.grpc {
+		a.status = flight.GRPCStatus(codes.OK)
+		if resp.Header.Get("Grpc-Status") != "" {
+			a.endGRPC(resp.Header)
+		}
+		return
+	}
+	a.status = flight.Status{Code: "200", Failure: resp.StatusCode >= http.StatusInternalServerError}
+	if resp.StatusCode != http.StatusOK {
+		a.status.Code = strconv.Itoa(resp.StatusCode)
+	}
+	if a.hop.failure != nil {
+		a.status.Failure = a.hop.failure(resp)
+	}
+	if writer, ok := a.body.(io.Writer); ok {
+		resp.Body = &duplex{a, writer}
+		a.upgraded.Store(true)
+		a.call.Established()
+	} else if strings.HasPrefix(kind, "text/event-stream") {
+		a.call.Established()
+	} else if a.body == http.NoBody {
+		a.end(flight.Completed, a.status) // callers often leave an empty body open
+		a.releaseContext()
+	}
+}
+
+func (a *attempt) Read(p []byte) (int, error) {
+	// A read that starts after the context ended is not waiting for the endpoint.
+	if a.req.Context().Err() == nil {
+		a.call.Blocked(true)
+	}
+	n, err := a.body.Read(p)
+	eof := err == io.EOF //nolint:errorlint // a wrapped EOF is a broken connection
+	if err == nil || eof && n > 0 {
+		a.call.Blocked(false)
+		if a.grpc && n > 0 {
+			a.call.Established()
+		}
+	}
+	switch {
+	case err == nil, eof && a.upgraded.Load(): // half-closed: the caller may still write
+		return n, err
+	case eof && a.grpc:
+		a.endGRPC(a.resp.Trailer)
+	case eof && a.status.Failure && a.upload.failure() != nil:
+		a.end(flight.CallerError, a.status)
+	case eof:
+		a.end(flight.Completed, a.status)
+	default:
+		if result := a.end(a.ending(flight.Broken), a.status); result.Aborted != nil {
+			err = result.Aborted
+		}
+	}
+	a.releaseContext()
+	return n, err
+}
+
+func (a *attempt) Close() error {
+	a.end(flight.Cancelled, a.status)
+	defer a.releaseContext()
+	return a.body.Close()
+}
+
+// endGRPC ends the attempt with the grpc-status in fields.
+func (a *attempt) endGRPC(fields http.Header) {
+	number, err := strconv.ParseUint(fields.Get("Grpc-Status"), 10, 32)
+	code := codes.Code(number)
+	if err != nil {
+		code = codes.Unknown
+	}
+	if code == codes.DeadlineExceeded || code == codes.Canceled {
+		if how := a.ending(flight.Completed); how != flight.Completed {
+			a.call.Blocked(true) // the endpoint only echoed the caller's deadline
+			a.end(how, a.status)
+			return
+		}
+	}
+	status := flight.GRPCStatus(code)
+	if a.hop.failure != nil {
+		status.Failure = a.hop.failure(a.resp)
+	}
+	a.end(flight.Completed, status)
+}
+
+// duplex is the body of a 101 response.
+type duplex struct {
+	*attempt
+	io.Writer
+}
+
+// CloseWrite half-closes the connection.
+func (d *duplex) CloseWrite() error {
+	if conn, ok := d.Writer.(interface{ CloseWrite() error }); ok {
+		return conn.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+func contentType(h http.Header) string {
+	if values := h["Content-Type"]; len(values) > 0 {
+		return values[0]
+	}
+	return ""
+}
+
+// isGRPC excludes gRPC-Web, which carries its status in the body.
+func isGRPC(contentType string) bool {
+	rest, ok := strings.CutPrefix(contentType, "application/grpc")
+	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
+}
+
+var grpcTimeoutUnits = map[byte]string{'H': "h", 'M': "m", 'S': "s", 'm': "ms", 'u': "us", 'n': "ns"}
+
+// grpcDeadline returns when a request's grpc-timeout elapses, or the zero time. It
+// errs early, because the client started its timer before the request got here.
+func grpcDeadline(h http.Header) time.Time {
+	value := h.Get("Grpc-Timeout")
+	if value == "" {
+		return time.Time{}
+	}
+	last := len(value) - 1
+	timeout, err := time.ParseDuration(value[:last] + grpcTimeoutUnits[value[last]])
+	if err != nil {
+		return time.Time{}
+	}
+	return time.Now().Add(timeout - min(timeout/10, 50*time.Millisecond))
+}

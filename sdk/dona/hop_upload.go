@@ -1,0 +1,115 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"reflect"
+	"strings"
+	"sync"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+// upload wraps the request body for one attempt. It records the caller's errors and
+// delays, and keeps an unread body open for the next attempt.
+type upload struct {
+	body io.ReadCloser
+	call *flight.Call
+	ctx  context.Context
+
+	mu       sync.Mutex
+	owned    bool // no later attempt can use the body, so Close takes effect
+	deferred bool // Close was called before that
+	closed   bool // or reclaimed
+	err      error
+}
+
+func (u *upload) Read(p []byte) (int, error) {
+	u.mu.Lock()
+	closed := u.closed
+	u.owned, u.deferred = true, false
+	u.mu.Unlock()
+	if closed {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	u.call.Uploading(true)
+	n, err := u.body.Read(p)
+	// net/http waits for this read before it reports a timeout. Keep the state in
+	// which the context ended.
+	if u.ctx.Err() == nil {
+		u.call.Uploading(false)
+	}
+	if err != nil && err != io.EOF && !errors.Is(err, http.ErrBodyReadAfterClose) { //nolint:errorlint // as net/http compares it
+		u.mu.Lock()
+		if !u.closed {
+			u.err = err
+		}
+		u.mu.Unlock()
+	}
+	return n, err
+}
+
+func (u *upload) Close() error {
+	u.mu.Lock()
+	if !u.owned || u.closed {
+		u.deferred = true
+		u.mu.Unlock()
+		return nil
+	}
+	u.closed = true
+	u.mu.Unlock()
+	return u.body.Close()
+}
+
+// reclaim takes the body back for another attempt if it is still unread.
+func (u *upload) reclaim() bool {
+	if u == nil {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.closed = u.closed || !u.owned
+	return !u.owned
+}
+
+// release declares that there will be no further attempt.
+func (u *upload) release() {
+	if u == nil {
+		return
+	}
+	u.mu.Lock()
+	u.owned = true
+	deferred := u.deferred
+	u.mu.Unlock()
+	if deferred {
+		closeBody(u)
+	}
+}
+
+// failure returns the error from reading the body, or nil.
+func (u *upload) failure() error {
+	if u == nil {
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.err
+}
+
+var bufferBodyType = reflect.TypeOf(io.NopCloser(&strings.Reader{}))
+
+// inMemory recognises the bodies that http.NewRequest makes from buffers. Wrapping
+// one would make net/http send the headers in a separate packet.
+func inMemory(req *http.Request) bool {
+	return req.GetBody != nil && reflect.TypeOf(req.Body) == bufferBodyType
+}
+
+func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }
+
+func closeBody(body io.Closer) {
+	if body != nil {
+		_ = body.Close()
+	}
+}

@@ -1,0 +1,158 @@
+package flight
+
+import (
+	"math/bits"
+	"sync"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	openAfter  = time.Second            // age at which a call is reported as open
+	sweepEvery = 100 * time.Millisecond // resolution of timeouts and grace periods
+)
+
+// Package dona sets these so that adapters in other packages can track calls
+// without an exported API.
+var (
+	// SetOf returns the Set of a *dona.Service.
+	SetOf func(service any) *Set
+	// Report ends a *dona.Pick with a Result.
+	Report func(pick any, r Result)
+)
+
+// Set holds the calls in flight to one service. A single timer, which runs only
+// while there are calls, enforces their timeouts and reports the open ones.
+type Set struct {
+	Service string
+	Grace   time.Duration // before streams on a withdrawn variant are closed; 0 = never
+	Publish func(service string, open []*donav1.OpenCalls)
+
+	mu        sync.Mutex
+	head      *Call
+	armed     bool
+	published bool
+	draining  map[string]bool
+	withdrawn func(variant string) bool
+}
+
+// Begin starts tracking a call, which is waiting for its endpoint.
+func (s *Set) Begin(c *Call) {
+	c.set, c.blocked, c.began = s, true, now()
+	c.changed = c.began
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.draining = s.draining[c.Endpoint]
+	if c.next = s.head; c.next != nil {
+		c.next.prev = c
+	}
+	s.head = c
+	if !s.armed {
+		s.armed = true
+		time.AfterFunc(sweepEvery, s.sweep)
+	}
+}
+
+func (s *Set) remove(c *Call) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.prev != nil {
+		c.prev.next = c.next
+	} else {
+		s.head = c.next
+	}
+	if c.next != nil {
+		c.next.prev = c.prev
+	}
+	c.prev, c.next = nil, nil
+}
+
+// Update applies a new snapshot: its draining endpoint IDs and withdrawn variants.
+func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.draining, s.withdrawn = draining, withdrawn
+	for c := s.head; c != nil && len(draining) > 0; c = c.next {
+		if draining[c.Endpoint] {
+			c.mu.Lock()
+			c.draining = true
+			c.mu.Unlock()
+		}
+	}
+}
+
+// Draining reports whether an endpoint is draining in the current snapshot.
+func (s *Set) Draining(endpoint string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.draining[endpoint]
+}
+
+type openKey struct {
+	variant   string
+	streaming bool
+	waitingMs uint64
+}
+
+func (s *Set) sweep() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := now()
+	counts := map[openKey]uint32{}
+	for c := s.head; c != nil; c = c.next {
+		c.mu.Lock()
+		if !c.ended && c.aborted == nil && c.Aborter != nil {
+			if c.aborted = s.overdue(c, t); c.aborted != nil {
+				c.Aborter.Abort(c.aborted)
+			}
+		}
+		switch {
+		case c.ended, c.aborted != nil, t-c.began < openAfter:
+		case c.established, c.StreamMethod, c.progressing(t):
+			counts[openKey{variant: c.Variant, streaming: true}]++
+		case c.waiting() && t-c.changed >= openAfter:
+			counts[openKey{variant: c.Variant, waitingMs: roundAge(t - c.changed)}]++
+		}
+		c.mu.Unlock()
+	}
+	var open []*donav1.OpenCalls
+	for k, n := range counts {
+		open = append(open, &donav1.OpenCalls{Service: s.Service, Variant: k.variant, Count: n, Streaming: k.streaming, WaitingMs: k.waitingMs})
+	}
+	if len(open) > 0 || s.published {
+		s.Publish(s.Service, open)
+	}
+	s.published = len(open) > 0
+	if s.armed = s.head != nil; s.armed {
+		time.AfterFunc(sweepEvery, s.sweep)
+	}
+}
+
+// overdue returns the reason to abort a call, or nil.
+func (s *Set) overdue(c *Call, t time.Duration) error {
+	switch {
+	case s.Grace <= 0 || s.withdrawn == nil || !s.withdrawn(c.Variant):
+		c.withdrawn = time.Time{}
+	case c.withdrawn.IsZero():
+		c.withdrawn = time.Now()
+	case time.Since(c.withdrawn) >= s.Grace && (c.StreamMethod || c.stream(t)):
+		return ErrWithdrawn
+	}
+	switch {
+	case c.Timeout <= 0, c.established, t-c.changed < c.Timeout:
+	case c.waiting():
+		return ErrTimeout
+	case c.uploading && !c.Duplex:
+		return ErrUploadStalled
+	}
+	return nil
+}
+
+// roundAge rounds down to whole seconds with four significant bits, so that calls
+// of similar age share an entry. It returns milliseconds.
+func roundAge(d time.Duration) uint64 {
+	seconds := uint64(d / time.Second)
+	drop := max(0, bits.Len64(seconds)-4)
+	return seconds >> drop << drop * 1000
+}
