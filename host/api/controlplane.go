@@ -107,7 +107,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		return nil, err
 	}
 	for _, a := range applied {
-		s.Feeds.Applied(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason)
+		s.Feeds.AppliedBusy(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason, busyEndpoints(a))
 	}
 	return ack, nil
 }

@@ -62,7 +62,7 @@ func (f *Feeds) delta(name string, from *Built, p *published) *Frame {
 	}
 	if err != nil {
 		f.metrics.failures.Inc()
-		f.log.Error("no delta: the whole snapshot is sent", "name", name, "from", from.Version, "to", p.built.Version, "error", err)
+		f.log.Error("failed to compute a delta; sending the full snapshot", "name", name, "from", from.Version, "to", p.built.Version, "error", err)
 		return nil
 	}
 	if len(data) >= len(p.full.data) {

@@ -69,7 +69,7 @@ func (fd *feed) run(ctx context.Context) {
 			if errors.Is(err, store.ErrDamaged) {
 				fd.stuck(err)
 			}
-			fd.feeds.log.Error("snapshot was not published: it is tried again", "name", fd.name, "error", err, "retry", retry)
+			fd.feeds.log.Error("failed to publish a snapshot; retrying", "name", fd.name, "error", err, "retry", retry)
 			wait = time.NewTimer(retry)
 			retry = min(2*retry, 16*o.Retry)
 		default:
@@ -194,11 +194,11 @@ func (fd *feed) build(ctx context.Context, cur *published) error {
 
 // stuck notes that no newer version can be made.
 func (fd *feed) stuck(err error) {
-	what := "nothing is"
+	what := "no version is available"
 	if cur := fd.current.Load(); cur != nil {
-		what = fmt.Sprintf("version %d goes on being", cur.built.Version)
+		what = fmt.Sprintf("still serving version %d", cur.built.Version)
 	}
-	text := fmt.Sprintf("snapshot of %s: %s given out: %v", fd.name, what, err)
+	text := fmt.Sprintf("snapshot of %s: %s: %v", fd.name, what, err)
 	fd.trouble.Store(&text)
 }
 
@@ -212,10 +212,10 @@ func (fd *feed) damaged(parts []string) {
 	if n := len(parts) - maxDamage; n > 0 {
 		more = fmt.Sprintf("; and %d more", n)
 	}
-	text := fmt.Sprintf("snapshot of %s: given out as it was last, or left out until it is written anew: %s%s",
+	text := fmt.Sprintf("snapshot of %s: corrupt records keep their last value or are omitted until they are rewritten: %s%s",
 		fd.name, strings.Join(parts[:min(len(parts), maxDamage)], "; "), more)
 	if old := fd.trouble.Swap(&text); old == nil || *old != text {
-		fd.feeds.log.Error("a part of a snapshot could not be read", "name", fd.name, "parts", len(parts), "first", parts[0])
+		fd.feeds.log.Error("snapshot has unreadable records", "name", fd.name, "parts", len(parts), "first", parts[0])
 	}
 }
 
@@ -230,7 +230,7 @@ func (fd *feed) peek(ctx context.Context) (head Head, revision uint64, err error
 		return err
 	})
 	if err != nil {
-		return Head{}, 0, fmt.Errorf("look: %w", err)
+		return Head{}, 0, fmt.Errorf("read the current version: %w", err)
 	}
 	return head, revision, nil
 }
@@ -256,7 +256,7 @@ func (fd *feed) rewound(r Rewind) {
 	if quiet {
 		return
 	}
-	fd.feeds.log.Error("a newer version was seen than the store has: it may have lost or rewound data",
+	fd.feeds.log.Error("the store is behind a published snapshot version; it may have lost data or been restored",
 		"name", r.Name, "client", r.Client, "seen", r.Seen, "ours", r.Ours, "certain", r.Certain)
 	if fd.feeds.o.OnRewind != nil {
 		fd.feeds.o.OnRewind(r)

@@ -115,7 +115,7 @@ type Feeds struct {
 // New returns feeds that start with the first subscription of a name.
 func New(o Options) (*Feeds, error) {
 	if o.Store == nil || o.Source == nil {
-		return nil, errors.New("snapshot: options: Store and Source are needed")
+		return nil, errors.New("snapshot: options: Store and Source are required")
 	}
 	o.Coalesce = o.Coalesce.withDefaults()
 	setDefault(&o.SendTimeout, 10*time.Second)
@@ -172,7 +172,7 @@ func (f *Feeds) Subscribe(name string, w Watcher) (*Subscription, error) {
 	fd := f.feeds[name]
 	if fd == nil {
 		if len(f.feeds) >= f.o.MaxFeeds {
-			return nil, refusal.New(refusal.Exhausted, "%d names are watched here already: that is the most; try another host", f.o.MaxFeeds)
+			return nil, refusal.New(refusal.Exhausted, "this host has reached its limit of %d watched services; try another host", f.o.MaxFeeds)
 		}
 		fd = newFeed(f, name)
 		f.feeds[name] = fd
@@ -221,5 +221,5 @@ func (f *Feeds) lookup(name string) (fd *feed, watchers int) {
 }
 
 func closed() error {
-	return &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host is stopping: watch at another one, or again"}
+	return &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host is stopping; retry or connect to another host"}
 }

@@ -76,7 +76,7 @@ func (p *published) same(m *metrics) (*Frame, error) {
 
 func encode(msg proto.Message, count interface{ Inc() }) ([]byte, error) {
 	if msg == nil {
-		return nil, fmt.Errorf("the plane built no frame")
+		return nil, fmt.Errorf("the snapshot source returned no frame")
 	}
 	count.Inc()
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(msg)
@@ -84,7 +84,7 @@ func encode(msg proto.Message, count interface{ Inc() }) ([]byte, error) {
 		return nil, fmt.Errorf("encode: %w", err)
 	}
 	if len(data) > MaxFrame {
-		return nil, fmt.Errorf("the frame has %d bytes: allowed are at most %d", len(data), MaxFrame)
+		return nil, fmt.Errorf("the frame must be at most %[2]d bytes, got %[1]d", len(data), MaxFrame)
 	}
 	return data, nil
 }

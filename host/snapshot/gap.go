@@ -67,7 +67,7 @@ func (f *Feeds) renewLost(name string) error {
 		f.gapMu.Lock()
 		delete(mine, name)
 		f.gapMu.Unlock()
-		return fmt.Errorf("renew what a fault of the store took: %w", err)
+		return fmt.Errorf("republish after the store lost data: %w", err)
 	}
 	return nil
 }

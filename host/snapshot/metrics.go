@@ -23,18 +23,18 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	}
 	encodings := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "dona", Subsystem: "snapshot", Name: "encodings_total",
-		Help: "Frames encoded, by form. One full a version and one delta a pair of versions, however many watch.",
+		Help: "Snapshot frames encoded, by form. Each frame is encoded once and shared by all watchers.",
 	}, []string{"form"})
 	m := &metrics{
 		fullEncodings:      encodings.WithLabelValues("full"),
 		deltaEncodings:     encodings.WithLabelValues("delta"),
 		unchangedEncodings: encodings.WithLabelValues("unchanged"),
-		published:          counter("published_total", "Versions published."),
-		failures:           counter("failures_total", "Looks at the store, builds and encodings that failed and are tried again, and deltas that could not be made."),
-		rewinds:            counter("rewinds_total", "Signs of a store that lost or rewound data."),
-		cut:                counter("cut_total", "Streams ended because a send was blocked for too long."),
-		watchers:           gauge("watchers", "Subscriptions that are open."),
-		feeds:              gauge("feeds", "Names that are kept ready."),
+		published:          counter("published_total", "Snapshot versions published."),
+		failures:           counter("failures_total", "Failed store reads, snapshot builds, encodings and delta computations."),
+		rewinds:            counter("rewinds_total", "Times the store was found to be behind a published snapshot version."),
+		cut:                counter("cut_total", "Watch streams closed because a send timed out."),
+		watchers:           gauge("watchers", "Open watch streams."),
+		feeds:              gauge("feeds", "Services with a cached snapshot."),
 	}
 	if reg == nil {
 		return m, nil

@@ -87,7 +87,7 @@ func (f *Feeds) send(ctx context.Context, stream Sender, frame *Frame) error {
 		f.metrics.cut.Inc()
 		return &refusal.Error{
 			Kind: refusal.Exhausted, Reason: "resume",
-			Text: "nothing was read from this stream for " + f.o.SendTimeout.String() + ": watch again with last_version to resume",
+			Text: "the client has not read from this stream for " + f.o.SendTimeout.String() + "; reconnect with last_version to resume",
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (s *Subscription) waitForLost(ctx context.Context) error {
 		return nil
 	}
 	if left := time.Until(over); left > 0 {
-		f.log.Info("a watcher has seen what a fault of the store took: it waits for the clients to come back", "name", s.feed.name, "client", s.client, "version", s.last, "wait", left)
+		f.log.Info("watcher has a version that the store lost; delaying its snapshot while endpoints re-register", "name", s.feed.name, "client", s.client, "version", s.last, "wait", left)
 		timer := time.NewTimer(left)
 		defer timer.Stop()
 		select {
@@ -84,7 +84,7 @@ func (s *Subscription) waitForLost(ctx context.Context) error {
 		}
 	}
 	if err := f.renewLost(s.feed.name); err != nil {
-		f.log.Warn("a snapshot was not renewed: its watchers wait for the next change", "name", s.feed.name, "error", err)
+		f.log.Warn("failed to republish a snapshot; watchers will be updated on the next change", "name", s.feed.name, "error", err)
 	}
 	return nil
 }
@@ -151,10 +151,10 @@ func (s *Subscription) Close() {
 	fd, f := s.feed, s.feed.feeds
 	f.mu.Lock()
 	fd.watchers--
+	fd.applied.left(s.client)
 	last := fd.watchers == 0
 	f.mu.Unlock()
 	f.metrics.watchers.Dec()
-	fd.applied.left(s.client)
 	if last {
 		select {
 		case fd.idle <- struct{}{}:

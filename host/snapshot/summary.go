@@ -34,7 +34,8 @@ type applied struct {
 type report struct {
 	watches int // subscriptions of the client: it is forgotten with the last
 	version uint64
-	reason  string // empty = applied
+	reason  string   // empty = applied
+	busy    []string // draining endpoints with calls in flight
 }
 
 func (a *applied) joined(client string) {
@@ -68,13 +69,13 @@ func (a *applied) left(client string) {
 }
 
 // holds notes that a client came back with a version that it applied before.
-func (a *applied) holds(client string, version uint64) { a.note(client, version, "") }
+func (a *applied) holds(client string, version uint64) { a.note(client, version, "", nil) }
 
-func (a *applied) note(client string, version uint64, reason string) {
+func (a *applied) note(client string, version uint64, reason string, busy []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if r := a.clients[client]; r != nil {
-		r.version, r.reason = version, reason
+		r.version, r.reason, r.busy = version, reason, busy
 	}
 }
 
@@ -82,9 +83,41 @@ func (a *applied) note(client string, version uint64, reason string) {
 // applied, or, with a reason, rejected. What a client says that does not watch the
 // name here is ignored.
 func (f *Feeds) Applied(name, client string, version uint64, rejectedReason string) {
+	f.AppliedBusy(name, client, version, rejectedReason, nil)
+}
+
+// AppliedBusy is Applied for a client that also lists the draining endpoints to which
+// it has calls in flight. The list replaces the client's previous one and is retained.
+func (f *Feeds) AppliedBusy(name, client string, version uint64, rejectedReason string, busy []string) {
 	if fd, _ := f.lookup(name); fd != nil {
-		fd.applied.note(client, version, rejectedReason)
+		fd.applied.note(client, version, rejectedReason, busy)
 	}
+}
+
+// DrainProgress counts this host's watchers of name that may still use an endpoint
+// withdrawn in the given version. Pending watchers have not confirmed that version or
+// a later one; busy watchers have, and still have calls in flight to the endpoint.
+func (f *Feeds) DrainProgress(name, endpoint string, version uint64) (pending, busy int) {
+	f.mu.Lock() // keeps the watcher count consistent with the reports
+	fd := f.feeds[name]
+	if fd == nil {
+		f.mu.Unlock()
+		return 0, 0
+	}
+	pending = fd.watchers
+	fd.applied.mu.Lock()
+	defer fd.applied.mu.Unlock()
+	f.mu.Unlock()
+	for _, r := range fd.applied.clients {
+		if r.reason != "" || r.version < version {
+			continue
+		}
+		pending -= r.watches
+		if slices.Contains(r.busy, endpoint) {
+			busy++
+		}
+	}
+	return pending, busy
 }
 
 // Summary says how the watchers of name are here, on this host.

@@ -1,0 +1,51 @@
+package api
+
+import (
+	"context"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// maxBusyEndpoints is how many busy endpoints are kept per client and service.
+const maxBusyEndpoints = 256
+
+// GetDrainStatus reports whether this host's clients have stopped using an endpoint.
+func (s *ControlPlane) GetDrainStatus(ctx context.Context, req *donav1.GetDrainStatusRequest) (*donav1.DrainStatus, error) {
+	if err := refusal.Check("service", limits.Service(req.Service)); err != nil {
+		return nil, err
+	}
+	if err := refusal.Check("endpoint_id", limits.ID(req.EndpointId)); err != nil {
+		return nil, err
+	}
+	if err := who(ctx).is(identity.Service, "service", req.Service); err != nil {
+		return nil, err
+	}
+	var since uint64
+	var withdrawn bool
+	if err := s.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		since, withdrawn, err = s.Plane.Withdrawn(tx, req.Service, req.EndpointId)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	if !withdrawn {
+		return &donav1.DrainStatus{PendingClients: uint32(s.Feeds.Summary(req.Service).Connected)}, nil
+	}
+	pending, busy := s.Feeds.DrainProgress(req.Service, req.EndpointId, since)
+	return &donav1.DrainStatus{Withdrawn: true, PendingClients: uint32(pending), BusyClients: uint32(busy)}, nil
+}
+
+// busyEndpoints copies the valid IDs of a report, which limits the memory a client can pin.
+func busyEndpoints(a *donav1.AppliedConfig) (ids []string) {
+	for _, id := range a.BusyEndpoints[:min(len(a.BusyEndpoints), maxBusyEndpoints)] {
+		if limits.ID(id) == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
