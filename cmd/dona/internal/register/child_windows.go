@@ -1,0 +1,53 @@
+package register
+
+import (
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// terminatedCode is the exit code of a command that does not handle terminate.
+const terminatedCode = uint32(windows.STATUS_CONTROL_C_EXIT)
+
+func childAttributes() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{CreationFlags: windows.CREATE_NEW_PROCESS_GROUP}
+}
+
+// guard puts the process in a job whose members are killed when its handle closes.
+func guard(pid int) (release func(), err error) {
+	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(pid))
+	if err != nil {
+		return nil, err
+	}
+	defer windows.CloseHandle(process)
+	job, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&killOnClose)), uint32(unsafe.Sizeof(killOnClose)))
+	if err == nil {
+		err = windows.AssignProcessToJobObject(job, process)
+	}
+	if err != nil {
+		_ = windows.CloseHandle(job)
+		return nil, err
+	}
+	return func() { _ = windows.CloseHandle(job) }, nil
+}
+
+// killOnClose is global because it is passed as a uintptr and must not move.
+var killOnClose = windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{
+	BasicLimitInformation: windows.JOBOBJECT_BASIC_LIMIT_INFORMATION{LimitFlags: windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE},
+}
+
+func (c *child) terminate() {
+	if windows.GenerateConsoleCtrlEvent(windows.CTRL_BREAK_EVENT, uint32(c.cmd.Process.Pid)) != nil {
+		c.kill() // there is no console
+	}
+}
+
+func (c *child) kill() { _ = c.cmd.Process.Kill() }
+
+// groupEmpty does not wait for descendants: closing the job kills them.
+func (c *child) groupEmpty() bool { return true }

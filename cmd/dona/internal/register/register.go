@@ -1,0 +1,221 @@
+// Package register implements dona register: it keeps an application's address
+// registered while the application is healthy, optionally runs the application, and
+// drains the endpoint before stopping it.
+package register
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+const (
+	statusInterval    = 100 * time.Millisecond
+	deregisterTimeout = 2 * time.Second
+
+	// signalSkew is how long a stop signal may trail the command's exit. Some service
+	// managers signal both processes together, and that is not a crash.
+	signalSkew = 25 * time.Millisecond
+)
+
+// Config describes one application.
+type Config struct {
+	Client       *dona.Client
+	Endpoint     dona.OwnEndpoint
+	Health       Health
+	Command      *exec.Cmd // not started; nil if the application is managed elsewhere
+	DrainTimeout time.Duration
+	StopTimeout  time.Duration
+	Stop         <-chan os.Signal // the first signal drains; each later one skips a wait
+	Reload       <-chan os.Signal // forwarded to Command; nil without one
+	Log          *slog.Logger
+}
+
+// ExitError reports that the command failed.
+type ExitError struct {
+	Code  int // as in a shell: the exit status, or 128 plus the signal number
+	state string
+}
+
+func (e *ExitError) Error() string { return "the command exited: " + e.state }
+
+type supervisor struct {
+	Config
+	child        *child             // nil without a command
+	exited       <-chan struct{}    // nil without a command
+	registration *dona.Registration // nil until the first passing health check
+}
+
+// Run returns after a stop signal, the command's exit, or a permanent rejection by a
+// host. The endpoint is deregistered and the command's processes are stopped by then.
+func Run(ctx context.Context, c Config) (err error) {
+	s := &supervisor{Config: c}
+	if c.Command != nil {
+		// Otherwise a different application would be registered as this variant.
+		if c.Health.check(ctx, c.Endpoint.Address) == nil {
+			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.Endpoint.Address)
+		}
+		if s.child, err = startChild(c.Command, c.Log); err != nil {
+			return fmt.Errorf("start the command: %w", err)
+		}
+		s.exited = s.child.exited
+		s.Log.Info("command started", "pid", c.Command.Process.Pid)
+	}
+	crashed, err := s.monitor(ctx)
+	ctx = context.WithoutCancel(ctx)
+	if crashed {
+		s.Log.Error("command exited unexpectedly; it must keep running in the foreground", "status", c.Command.ProcessState.String())
+		err = s.setFailed(ctx, true)
+	} else if err == nil {
+		s.drain(ctx)
+	}
+	s.deregister(ctx)
+	if s.child == nil {
+		return err
+	}
+	s.stopChild()
+	if err != nil {
+		return err
+	}
+	state := c.Command.ProcessState
+	code := state.ExitCode()
+	if ws, ok := state.Sys().(syscall.WaitStatus); ok && ws.Signaled() {
+		code = 128 + int(ws.Signal())
+	}
+	if code == 0 || !crashed && uint32(code) == terminatedCode {
+		return nil
+	}
+	return &ExitError{Code: code, state: state.String()}
+}
+
+// monitor keeps the registration in step with the health check until it is time to stop.
+func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	health := make(chan bool)
+	checks.Go(func() { s.Health.watch(ctx, s.Endpoint.Address, health, s.Log) })
+	tick := time.NewTicker(statusInterval)
+	defer tick.Stop()
+	for lease := ""; ; {
+		select {
+		case <-ctx.Done():
+			return false, nil
+		case <-s.Stop:
+			return false, nil
+		case sig := <-s.Reload:
+			_ = s.Command.Process.Signal(sig) // fails only if the command has exited
+		case <-s.exited:
+			select {
+			case <-s.Stop:
+				return false, nil
+			case <-time.After(signalSkew):
+				return true, nil
+			}
+		case healthy := <-health:
+			if err := s.setFailed(ctx, !healthy); err != nil {
+				return false, err
+			}
+		case <-tick.C:
+			if s.registration == nil {
+				continue
+			}
+			if id := s.registration.LeaseID(); id != lease {
+				lease = id
+				s.Log.Info("endpoint registered", "service", s.Endpoint.Service, "variant", s.Endpoint.Variant, "endpoint", s.Endpoint.ID)
+			}
+			// Once the application has served, no control-plane error stops it.
+			if err := s.registration.Problem(); lease == "" && permanent(err) {
+				return false, err
+			}
+		}
+	}
+}
+
+func permanent(err error) bool {
+	code := status.Code(err)
+	return code == codes.InvalidArgument || code == codes.PermissionDenied || code == codes.Unauthenticated
+}
+
+// setFailed registers on first use, so a crash during startup is also reported.
+func (s *supervisor) setFailed(ctx context.Context, failed bool) (err error) {
+	if s.registration != nil {
+		s.registration.SetFailed(failed)
+		return nil
+	}
+	s.Endpoint.Failed = failed
+	s.registration, err = s.Client.Register(ctx, s.Endpoint)
+	return err
+}
+
+func (s *supervisor) drain(ctx context.Context) {
+	if s.registration == nil || s.registration.LeaseID() == "" {
+		return
+	}
+	s.Log.Info("draining; signal again to skip", "timeout", s.DrainTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, s.DrainTimeout, errors.New("--drain-timeout expired"))
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- s.registration.DrainAndWait(ctx) }()
+	select {
+	case err := <-done:
+		if err != nil {
+			s.Log.Warn("drain incomplete; requests may fail", "error", err)
+		} else {
+			s.Log.Info("endpoint drained")
+		}
+		return
+	case <-s.Stop:
+		s.Log.Warn("drain skipped; requests may fail")
+	case <-s.exited:
+		s.Log.Warn("command exited before the drain finished; send stop signals to dona only")
+	}
+	cancel()
+	<-done
+}
+
+func (s *supervisor) deregister(ctx context.Context) {
+	if s.registration == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
+	defer cancel()
+	if err := s.registration.Close(ctx); err != nil {
+		s.Log.Warn("no host confirmed the deregistration", "error", err)
+	}
+}
+
+// stopChild waits for the whole process group, because a wrapper script can exit
+// while the server that it started is still shutting down.
+func (s *supervisor) stopChild() {
+	defer s.child.close()
+	if s.child.gone() {
+		return
+	}
+	s.Log.Info("stopping the command; signal again to kill it", "timeout", s.StopTimeout)
+	s.child.terminate()
+	timeout := time.After(s.StopTimeout)
+	for !s.child.gone() {
+		select {
+		case <-time.After(statusInterval):
+			continue
+		case <-timeout:
+		case <-s.Stop:
+		}
+		s.Log.Warn("killing the command")
+		s.child.kill()
+		return
+	}
+}
