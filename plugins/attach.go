@@ -26,7 +26,7 @@ func (g *generation) attach(ctx context.Context, _ string) error {
 	ctx, cancel := context.WithTimeout(ctx, g.limits.Handshake)
 	defer cancel()
 	if info, err := os.Stat(g.file.Path); err != nil || info.Mode()&os.ModeSocket == 0 {
-		return fmt.Errorf("there is no socket at %s: start the plugin with --attach, and the host with the flag that it prints", g.file.Path)
+		return fmt.Errorf("no socket at %s: start the plugin with --attach, then start the host with the flag it prints", g.file.Path)
 	}
 	conn, err := grpc.NewClient("unix:"+g.file.Path,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // its directory is for this user only

@@ -160,9 +160,9 @@ func (g *generation) death(ctx context.Context, method string, err error) error 
 	if p := g.process.Load(); p != nil {
 		select {
 		case <-p.Done():
-			text = "the process ended during the call (" + p.Exit().String() + ")"
+			text = "the process exited during the call (" + p.Exit().String() + ")"
 			if words := g.output.cause(); words != "" {
-				text += "; it said: " + words
+				text += "; last output: " + words
 			}
 		case <-ctx.Done():
 		case <-time.After(deathNotice):

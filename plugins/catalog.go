@@ -69,7 +69,7 @@ func (f File) place(dir string) (runner.Program, error) {
 		return runner.Program{}, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return runner.Program{}, fmt.Errorf("make directory: %w", err)
+		return runner.Program{}, fmt.Errorf("create directory: %w", err)
 	}
 	program, err := f.Program.Place(dir)
 	var passing *PlaceError

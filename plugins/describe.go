@@ -34,15 +34,15 @@ func (g *generation) describe(ctx context.Context) error {
 	if err != nil {
 		awaitDeadline(ctx, status.Code(err))
 		if ctx.Err() != nil {
-			return fmt.Errorf("call of Describe not answered within %v", g.limits.Describe)
+			return fmt.Errorf("call to Describe timed out after %v", g.limits.Describe)
 		}
-		return fmt.Errorf("call of Describe: %s", g.said(err))
+		return fmt.Errorf("call to Describe: %s", g.said(err))
 	}
 	if g.description, err = checkDescription(g.id, reply); err != nil {
 		return permanent("%w", err)
 	}
 	if want := g.file.Version; want != "" && g.description.version != want {
-		return permanent("plugin calls itself version %s: expected %s, the version that is pinned; put it into the folder of its own version, and pin that", g.description.version, want)
+		return permanent("plugin reports version %s: expected the pinned version %s; reinstall it and pin the version it reports", g.description.version, want)
 	}
 	most := g.description.concurrency
 	if c := g.config.MaxConcurrency; c > 0 {
@@ -57,17 +57,17 @@ func (g *generation) describe(ctx context.Context) error {
 func checkDescription(id ID, r *pluginv1.DescribeReply) (*description, error) {
 	switch {
 	case r.GetName() != id.Name:
-		return nil, fmt.Errorf("plugin calls itself %s: expected %q", quote(r.GetName()), id.Name)
+		return nil, fmt.Errorf("plugin reports the name %s: expected %q", quote(r.GetName()), id.Name)
 	case r.GetKind() != wireKinds[id.Kind]:
 		return nil, fmt.Errorf("plugin is of kind %s: expected %s", r.GetKind(), id.Kind)
 	case len(r.GetVersion()) > 64 || !versionGrammar.MatchString(r.GetVersion()):
-		return nil, fmt.Errorf("plugin has version %s: allowed is a semantic version of at most 64 bytes", quote(r.GetVersion()))
+		return nil, fmt.Errorf("plugin has version %s: must be a semantic version of at most 64 bytes", quote(r.GetVersion()))
 	case len(r.GetSummary()) > 256 || !utf8.ValidString(r.GetSummary()):
-		return nil, fmt.Errorf("plugin has a summary of %d bytes: allowed are at most 256", len(r.GetSummary()))
+		return nil, fmt.Errorf("plugin has a summary of %d bytes: the limit is 256", len(r.GetSummary()))
 	case len(r.GetCapabilities()) > 64:
-		return nil, fmt.Errorf("plugin has %d capabilities: allowed are at most 64", len(r.GetCapabilities()))
+		return nil, fmt.Errorf("plugin has %d capabilities: the limit is 64", len(r.GetCapabilities()))
 	case r.GetMaxConcurrency() > wire.MaxConcurrency:
-		return nil, fmt.Errorf("plugin asks for %d calls at once: allowed are at most %d", r.GetMaxConcurrency(), wire.MaxConcurrency)
+		return nil, fmt.Errorf("plugin requests %d concurrent calls: the limit is %d", r.GetMaxConcurrency(), wire.MaxConcurrency)
 	}
 	d := &description{version: r.GetVersion(), summary: printable(r.GetSummary()), concurrency: int(r.GetMaxConcurrency()), abilities: r.GetCapabilities()}
 	if d.concurrency == 0 {
@@ -89,9 +89,9 @@ func CheckDescription(r *pluginv1.DescribeReply) error {
 	kind, known := KindOf(r.GetKind())
 	switch {
 	case !known:
-		return fmt.Errorf("plugin is of kind %s: allowed are %s", r.GetKind(), KindWords)
+		return fmt.Errorf("plugin is of kind %s: valid kinds are %s", r.GetKind(), KindWords)
 	case !nameGrammar.MatchString(r.GetName()):
-		return fmt.Errorf("plugin calls itself %s: allowed are 1 to 63 of a-z, 0-9 and -, beginning with a letter or digit", quote(r.GetName()))
+		return fmt.Errorf("plugin reports the name %s: must be 1 to 63 characters from a-z, 0-9 and -, starting with a letter or digit", quote(r.GetName()))
 	}
 	_, err := checkDescription(ID{kind, r.GetName()}, r)
 	return err

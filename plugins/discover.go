@@ -63,7 +63,7 @@ func (h *Host) runOnce(ctx context.Context, file File, most int) (runner.Outcome
 func RunAlone(ctx context.Context, file File, most int) (runner.Outcome, error) {
 	dir, err := os.MkdirTemp("", "dona-run-*")
 	if err != nil {
-		return runner.Outcome{}, fmt.Errorf("make directory: %w", err)
+		return runner.Outcome{}, fmt.Errorf("create directory: %w", err)
 	}
 	return runOnce(ctx, file, most, dir, nil, nil)
 }
@@ -73,7 +73,7 @@ func runOnce(ctx context.Context, file File, most int, dir string, started, ende
 	defer func() { _ = image.Remove(dir) }()
 	private := filepath.Join(dir, "tmp")
 	if err := os.MkdirAll(private, 0o700); err != nil {
-		return runner.Outcome{}, fmt.Errorf("make directory: %w", err)
+		return runner.Outcome{}, fmt.Errorf("create directory: %w", err)
 	}
 	program, err := file.place(filepath.Join(dir, "program"))
 	if err != nil {
@@ -233,9 +233,9 @@ func (s *supervisor) inspect() {
 func (s *supervisor) shadow(there bool) {
 	note := ""
 	if there {
-		note = "a file has the name of this built-in and is left alone"
+		note = "ignoring a plugin file with the same name as a built-in"
 		if file, err := s.host.options.Catalog.Look(s.id); err == nil {
-			note = "the file " + file.Path + " has the name of this built-in and is left alone"
+			note = "the file " + file.Path + " is ignored because it has the same name as this built-in"
 		}
 		note += fmt.Sprintf("; set plugins.%s.%s.override_builtin: true to run it instead", s.id.Kind, s.id.Name)
 	}

@@ -25,7 +25,7 @@ func Dispatch(builtins []*plugin.Plugin) {
 		return
 	}
 	if os.Getenv(wire.CookieKey) != wire.CookieValue {
-		fmt.Fprintf(os.Stderr, "%s is for the host itself: it starts its plugins with it\n", os.Args[1])
+		fmt.Fprintf(os.Stderr, "%s is an internal argument that the host uses to start plugins\n", os.Args[1])
 		os.Exit(2)
 	}
 	if os.Args[1] == restrict.Arg {
@@ -43,7 +43,7 @@ func Dispatch(builtins []*plugin.Plugin) {
 			}
 		}
 	}
-	fmt.Fprintf(os.Stderr, "%s %q: there is no such built-in\n", builtinArg, os.Args[2:])
+	fmt.Fprintf(os.Stderr, "%s %q: no such built-in\n", builtinArg, os.Args[2:])
 	os.Exit(2)
 }
 

@@ -13,12 +13,12 @@ var (
 	ErrUnknown = errors.New("no such plugin")
 	// ErrAway means that the plugin takes no calls just now: it is starting,
 	// waits for its next start, is quarantined, or the host is stopping.
-	ErrAway = errors.New("plugin is away")
+	ErrAway = errors.New("plugin is unavailable")
 	// ErrExhausted means that the plugin has as many calls in flight and waiting
 	// as it may have.
 	ErrExhausted = errors.New("plugin is busy")
 	// ErrDeadline means that the plugin did not answer in time.
-	ErrDeadline = errors.New("plugin did not answer in time")
+	ErrDeadline = errors.New("plugin call timed out")
 )
 
 // A Violation is one thing wrong with a configuration; Path is a JSON Pointer.
@@ -47,7 +47,7 @@ type AnswerError struct {
 }
 
 func (e *AnswerError) Error() string {
-	s := fmt.Sprintf("answer of plugin %s refused: %s", e.Plugin, e.Reason)
+	s := fmt.Sprintf("invalid response from plugin %s: %s", e.Plugin, e.Reason)
 	if e.Detail != "" {
 		s += ": " + e.Detail
 	}

@@ -64,7 +64,7 @@ func (e *events) emit(ev Event) {
 		return
 	}
 	if len(e.waiting) >= maxEvents {
-		e.logger.Error("plugin event dropped: its consumer does not keep up", "event", string(ev.Kind), "plugin", ev.Plugin.String())
+		e.logger.Error("plugin event dropped: the consumer is too slow", "event", string(ev.Kind), "plugin", ev.Plugin.String())
 		return
 	}
 	e.waiting = append(e.waiting, ev)

@@ -74,7 +74,7 @@ func (s *supervisor) follow() {
 			s.reloadFor(now)
 		}
 	case serving:
-		s.remark("at its next start it would be refused: " + now.refusal)
+		s.remark("will be rejected at its next start: " + now.refusal)
 	default:
 		s.refused(now.refusal)
 	}
@@ -108,7 +108,7 @@ func (s *supervisor) reloadFor(now sight) {
 	s.mu.Lock()
 	s.following = true
 	s.mu.Unlock()
-	s.logger.Info("what is to run has changed, reloading", "file", now.path, "digest", now.digest)
+	s.logger.Info("plugin file or pin changed; reloading", "file", now.path, "digest", now.digest)
 	s.host.background.Go(func() {
 		_ = s.host.Reload(s.host.ctx, s.id.Kind, s.id.Name) // the loop has logged why it failed
 		s.mu.Lock()

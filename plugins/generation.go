@@ -113,7 +113,7 @@ func start(ctx context.Context, l launch) (*generation, error) {
 func (g *generation) begin(ctx context.Context) error {
 	tmp := filepath.Join(g.dir, "tmp")
 	if err := os.MkdirAll(tmp, 0o700); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	connect := g.connect
 	if g.attached() {
@@ -208,16 +208,16 @@ func (g *generation) versionError(ctx context.Context, err error) error {
 	case p.PID() == 0:
 		return err // the host has no room for one more process
 	case shake == nil && g.config.Restricted && p.Wait(ctx) != nil && p.Exit().Code == restrict.Refused:
-		return permanent("it cannot be started restricted")
+		return permanent("cannot start the plugin in restricted mode")
 	case shake == nil:
 		// go-plugin's words are for its own maintainers.
 		return errors.New("the process printed no handshake line")
 	case shake.Core != goplugin.CoreProtocolVersion:
-		return permanent("plugin speaks version %d of go-plugin's protocol, the host version %d: rebuild the plugin with the host's SDK", shake.Core, goplugin.CoreProtocolVersion)
+		return permanent("plugin uses go-plugin protocol %d but the host uses %d: rebuild the plugin with the host's SDK", shake.Core, goplugin.CoreProtocolVersion)
 	case shake.Version > g.protocols[0]:
-		return permanent("plugin speaks plugin protocol %d, the host %s: upgrade the host", shake.Version, protocolWords(g.protocols))
+		return permanent("plugin uses protocol %d but the host supports %s: upgrade the host", shake.Version, protocolWords(g.protocols))
 	case shake.Version < g.protocols[len(g.protocols)-1]:
-		return permanent("plugin speaks plugin protocol %d, the host %s: upgrade the plugin", shake.Version, protocolWords(g.protocols))
+		return permanent("plugin uses protocol %d but the host supports %s: upgrade the plugin", shake.Version, protocolWords(g.protocols))
 	}
 	return err
 }
@@ -291,7 +291,7 @@ func (c *connCatcher) intercept(ctx context.Context, desc *grpc.StreamDesc, cc *
 	c.conn = cc
 	c.mu.Unlock()
 	if method == brokerMethod {
-		return nil, status.Error(codes.Unimplemented, "the host has no broker")
+		return nil, status.Error(codes.Unimplemented, "the host does not support the go-plugin broker")
 	}
 	return streamer(ctx, desc, cc, method, opts...)
 }
@@ -313,11 +313,11 @@ func (g *generation) explain(err error) error {
 	var exit string
 	if p := g.process.Load(); p != nil && p.PID() != 0 {
 		if e, ended := p.Exited(); ended && !e.ByHost {
-			exit = "; the process ended with " + e.String()
+			exit = "; the process exited with " + e.String()
 		}
 	}
 	if words != "" {
-		words = fmt.Sprintf("; it said: %s", words)
+		words = fmt.Sprintf("; last output: %s", words)
 	}
 	var p *permanentError
 	if errors.As(err, &p) {

@@ -84,7 +84,7 @@ func (g *generation) watchHealth(ctx context.Context) error {
 			return fmt.Errorf("WatchHealth: %s", g.said(err))
 		}
 	case <-timer.C:
-		return fmt.Errorf("no health within %v", g.limits.FirstHealth)
+		return fmt.Errorf("no health report within %v", g.limits.FirstHealth)
 	case <-ctx.Done():
 		return ctx.Err()
 	}

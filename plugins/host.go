@@ -343,12 +343,12 @@ func (h *Host) Reload(ctx context.Context, kind Kind, name string) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-h.ctx.Done():
-		return fmt.Errorf("reload plugin %s: the host stops: %w", s.id, ErrAway)
+		return fmt.Errorf("reload plugin %s: the host is shutting down: %w", s.id, ErrAway)
 	case <-s.ended:
 		if h.stopping() {
-			return fmt.Errorf("reload plugin %s: the host stops: %w", s.id, ErrAway)
+			return fmt.Errorf("reload plugin %s: the host is shutting down: %w", s.id, ErrAway)
 		}
-		return fmt.Errorf("reload plugin %s: its file is gone: %w", s.id, ErrUnknown)
+		return fmt.Errorf("reload plugin %s: its file no longer exists: %w", s.id, ErrUnknown)
 	}
 	select {
 	case err := <-answer:
@@ -370,7 +370,7 @@ func (h *Host) Validate(ctx context.Context, id ID, config *structpb.Struct) err
 	if text, err := schema.JSON(config); err != nil {
 		return &ConfigError{Plugin: id, Violations: []Violation{{Message: err.Error()}}}
 	} else if len(text) > MaxConfigLen {
-		return &ConfigError{Plugin: id, Violations: []Violation{{Message: fmt.Sprintf("has %d bytes as JSON: allowed are at most %d", len(text), MaxConfigLen)}}}
+		return &ConfigError{Plugin: id, Violations: []Violation{{Message: fmt.Sprintf("has %d bytes as JSON: the limit is %d", len(text), MaxConfigLen)}}}
 	}
 	s.mu.Lock()
 	last := s.schema
@@ -397,7 +397,7 @@ func (h *Host) Validate(ctx context.Context, id ID, config *structpb.Struct) err
 	switch status.Code(err) {
 	case codes.OK:
 	case codes.Internal, codes.Unknown:
-		bad = []Violation{{Message: "the plugin failed on it: " + g.said(err)}}
+		bad = []Violation{{Message: "the plugin failed to validate the configuration: " + g.said(err)}}
 	default:
 		// It went away in between: what its schema says holds.
 		return refusal(id, g.schema().Check(config))

@@ -57,7 +57,7 @@ func (id ID) String() string { return string(id.Kind) + "/" + id.Name }
 func parseID(s string) (ID, error) {
 	kind, name, ok := strings.Cut(s, "/")
 	if !ok || name == "" {
-		return ID{}, fmt.Errorf("plugin %q: allowed is KIND/NAME", s)
+		return ID{}, fmt.Errorf("plugin %q: must be KIND/NAME", s)
 	}
 	return ID{Kind: Kind(kind), Name: name}, nil
 }

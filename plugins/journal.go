@@ -20,7 +20,7 @@ const (
 const MaxFollowers = 16
 
 // ErrFollowers means that as many follow the plugin's log as may.
-var ErrFollowers = errors.New("too many follow the log")
+var ErrFollowers = errors.New("too many log followers")
 
 // A LogLine is one line of a plugin's log as the host logged it: masked,
 // printable, bounded, without a line break.
@@ -67,7 +67,7 @@ func (j *journal) tail(ctx context.Context, last int, follow bool, each func(Log
 	if follow {
 		changed, cancel, ok := j.followers.subscribe(MaxFollowers)
 		if !ok {
-			return fmt.Errorf("%d follow it: %w", MaxFollowers, ErrFollowers)
+			return fmt.Errorf("limit of %d reached: %w", MaxFollowers, ErrFollowers)
 		}
 		defer cancel()
 		more = changed

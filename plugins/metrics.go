@@ -29,16 +29,16 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, append([]string{"kind", "plugin"}, labels...))
 	}
 	m := &metrics{
-		up:       gauge("dona_plugin_up", "1 while the plugin takes calls."),
+		up:       gauge("dona_plugin_up", "1 while the plugin accepts calls."),
 		state:    gauge("dona_plugin_state", "1 for the state the plugin is in, 0 for the others.", "state"),
-		starts:   counter("dona_plugin_starts_total", "Processes started."),
-		exits:    counter("dona_plugin_exits_total", "Processes that ended without being asked to, and starts that failed."),
+		starts:   counter("dona_plugin_starts_total", "Plugin processes started."),
+		exits:    counter("dona_plugin_exits_total", "Unexpected plugin exits and failed starts."),
 		inflight: gauge("dona_plugin_inflight", "Calls in flight."),
-		shed:     counter("dona_plugin_shed_total", "Calls refused because too many were in flight and waiting."),
-		rejected: counter("dona_plugin_rejected_answers_total", "Answers that were refused.", "reason"),
-		lines:    counter("dona_plugin_log_lines_dropped_total", "Lines of plugins' output that were over the rate."),
+		shed:     counter("dona_plugin_shed_total", "Calls rejected because the concurrency limit was reached and the queue was full."),
+		rejected: counter("dona_plugin_rejected_answers_total", "Plugin responses rejected as invalid.", "reason"),
+		lines:    counter("dona_plugin_log_lines_dropped_total", "Plugin log lines dropped by the rate limit."),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "dona_plugin_call_seconds", Help: "Time of calls, waiting included.",
+			Name: "dona_plugin_call_seconds", Help: "Plugin call duration, including time in the queue.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}, []string{"kind", "plugin", "method", "outcome"}),
 	}

@@ -157,19 +157,19 @@ func (o *Options) fill() {
 func (o *Options) check(listed []ID) error {
 	switch {
 	case o.Backoff.Min < 0 || o.Backoff.Max < o.Backoff.Min:
-		return fmt.Errorf("plugins.backoff: min %v and max %v: allowed is 0 < min <= max", o.Backoff.Min, o.Backoff.Max)
+		return fmt.Errorf("plugins.backoff: min %v and max %v: must satisfy 0 < min <= max", o.Backoff.Min, o.Backoff.Max)
 	case !filepath.IsAbs(o.RunDir):
-		return fmt.Errorf("plugin run directory %q: allowed is an absolute path", o.RunDir)
+		return fmt.Errorf("plugin run directory %q: must be an absolute path", o.RunDir)
 	}
 	if n, most := len(o.RunDir), maxSocketPath-runDirOverhead; n > most {
-		return fmt.Errorf("plugin run directory %q has %d bytes: allowed are at most %d, because the path of a unix socket below it may have %d; choose a shorter one",
+		return fmt.Errorf("plugin run directory %q has %d bytes: the limit is %d because Unix socket paths are limited to %d; choose a shorter path",
 			clip(o.RunDir, 160), n, most, maxSocketPath)
 	}
 	known, builtin := make(map[ID]bool), make(map[ID]bool)
 	for _, p := range o.Builtins {
 		id := ID{kindOf(p.Kind()), p.Name()}
 		if _, ok := wireKinds[id.Kind]; !ok {
-			return fmt.Errorf("built-in plugin %s: allowed kinds are %s", id, KindWords)
+			return fmt.Errorf("built-in plugin %s: valid kinds are %s", id, KindWords)
 		}
 		if known[id] {
 			return fmt.Errorf("built-in plugin %s is listed twice", id)
@@ -181,10 +181,10 @@ func (o *Options) check(listed []ID) error {
 	}
 	for _, id := range sortedIDs(o.Attached) {
 		if _, ok := wireKinds[id.Kind]; !ok || !nameGrammar.MatchString(id.Name) {
-			return fmt.Errorf("attached plugin %s: allowed are KIND/NAME with one of the kinds %s", id, KindWords)
+			return fmt.Errorf("attached plugin %s: must be KIND/NAME; valid kinds are %s", id, KindWords)
 		}
 		if !filepath.IsAbs(o.Attached[id]) {
-			return fmt.Errorf("attached plugin %s: the socket is %q: allowed is an absolute path, as the plugin prints it", id, clip(o.Attached[id], 160))
+			return fmt.Errorf("attached plugin %s: the socket is %q: must be the absolute path that the plugin prints", id, clip(o.Attached[id], 160))
 		}
 		known[id] = true
 	}
@@ -196,9 +196,9 @@ func (o *Options) check(listed []ID) error {
 		}
 		switch {
 		case c.OverrideBuiltin && !builtin[id]:
-			return fmt.Errorf("plugins.%s.%s.override_builtin is true: there is no built-in of this name; remove the line", id.Kind, id.Name)
+			return fmt.Errorf("plugins.%s.%s.override_builtin is true, but no built-in has this name; remove the setting", id.Kind, id.Name)
 		case c.OverrideBuiltin && none:
-			return fmt.Errorf("plugins.%s.%s.override_builtin is true: there is no plugin directory to take the file from; set plugins.dir", id.Kind, id.Name)
+			return fmt.Errorf("plugins.%s.%s.override_builtin requires a plugin directory; set plugins.dir", id.Kind, id.Name)
 		}
 	}
 	return nil
@@ -207,17 +207,17 @@ func (o *Options) check(listed []ID) error {
 func (c PluginConfig) check(id ID, known bool) error {
 	switch {
 	case !known:
-		return fmt.Errorf("plugins.%s.%s: there is no such plugin", id.Kind, id.Name)
+		return fmt.Errorf("plugins.%s.%s: no such plugin", id.Kind, id.Name)
 	case c.Deadline < 0 || c.Deadline > time.Minute:
-		return fmt.Errorf("plugins.%s.%s.deadline is %v: allowed are 0 (default) to 1m", id.Kind, id.Name, c.Deadline)
+		return fmt.Errorf("plugins.%s.%s.deadline is %v: must be between 0 (default) and 1m", id.Kind, id.Name, c.Deadline)
 	case c.AddressSpace > 0 && c.AddressSpace < MinAddressSpace:
-		return fmt.Errorf("plugins.%s.%s.maxAddressSpaceMiB is %d: allowed are 0 (none) and from %d: Go's runtime needs as much", id.Kind, id.Name, c.AddressSpace>>20, MinAddressSpace>>20)
+		return fmt.Errorf("plugins.%s.%s.maxAddressSpaceMiB is %d: must be 0 (unlimited) or at least %d, which the Go runtime requires", id.Kind, id.Name, c.AddressSpace>>20, MinAddressSpace>>20)
 	case c.MaxConcurrency < 0 || c.MaxConcurrency > wire.MaxConcurrency:
-		return fmt.Errorf("plugins.%s.%s.maxConcurrency is %d: allowed are 0 (default) to %d", id.Kind, id.Name, c.MaxConcurrency, wire.MaxConcurrency)
+		return fmt.Errorf("plugins.%s.%s.maxConcurrency is %d: must be between 0 (default) and %d", id.Kind, id.Name, c.MaxConcurrency, wire.MaxConcurrency)
 	}
 	for k, v := range c.Env {
 		if k == "" || strings.ContainsAny(k, "=\x00") || strings.ContainsRune(v, 0) {
-			return fmt.Errorf("plugins.%s.%s.env: %q: a name is not empty and has no =, and neither name nor value has a NUL byte", id.Kind, id.Name, clip(k, 64))
+			return fmt.Errorf("plugins.%s.%s.env: %q: names must not be empty or contain =, and names and values must not contain NUL", id.Kind, id.Name, clip(k, 64))
 		}
 		if reservedEnv(k) {
 			return fmt.Errorf("plugins.%s.%s.env: %s is set by the host: choose another name", id.Kind, id.Name, k)

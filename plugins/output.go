@@ -82,7 +82,7 @@ func (o *output) line(raw []byte, stdout bool) {
 		return
 	}
 	if missed > 0 {
-		o.logger.Warn("plugin writes too much, lines were dropped", "lines", missed)
+		o.logger.Warn("plugin log rate limit exceeded; lines were dropped", "lines", missed)
 	}
 	level, msg, fields := parseLine(raw, hide)
 	o.logger.Log(level, msg, fields...)

@@ -64,9 +64,9 @@ func (s *supervisor) reload(old *generation, p proven) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.current != old {
-			return fmt.Errorf("reload plugin %s: generation %d ended meanwhile, and the next one failed: %w", s.id, old.number, p.err)
+			return fmt.Errorf("reload plugin %s: generation %d exited during the reload and its replacement failed: %w", s.id, old.number, p.err)
 		}
-		err := fmt.Errorf("reload plugin %s: generation %d stays: %w", s.id, old.number, p.err)
+		err := fmt.Errorf("reload plugin %s: keeping generation %d: %w", s.id, old.number, p.err)
 		reason := clip(err.Error(), 512)
 		s.setLocked(old.health.Load().state(), reason)
 		s.logger.Error("reload failed", "reason", reason)

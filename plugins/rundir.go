@@ -47,7 +47,7 @@ type runDir struct {
 
 func openRunDir(parent string) (*runDir, error) {
 	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return nil, fmt.Errorf("make plugin run directory: %w", err)
+		return nil, fmt.Errorf("create plugin run directory: %w", err)
 	}
 	if err := private(parent); err != nil {
 		return nil, err
@@ -55,12 +55,12 @@ func openRunDir(parent string) (*runDir, error) {
 	sweepRunDirs(parent)
 	path, err := makeRunDir(parent)
 	if err != nil {
-		return nil, fmt.Errorf("make plugin run directory: %w", err)
+		return nil, fmt.Errorf("create plugin run directory: %w", err)
 	}
 	lock, err := lockFile(filepath.Join(path, lockName))
 	if err != nil {
 		_ = os.RemoveAll(path)
-		return nil, fmt.Errorf("make plugin run directory: %w", err)
+		return nil, fmt.Errorf("create plugin run directory: %w", err)
 	}
 	return &runDir{path: path, lock: lock}, nil
 }
@@ -94,9 +94,9 @@ func private(dir string) error {
 	case !info.IsDir():
 		return fmt.Errorf("plugin run directory %s is not a directory", dir)
 	case ok && int(st.Uid) != os.Getuid():
-		return fmt.Errorf("plugin run directory %s belongs to user %d: it must belong to user %d, who runs the host", dir, st.Uid, os.Getuid())
+		return fmt.Errorf("plugin run directory %s belongs to user %d: the owner must be the host's user (%d)", dir, st.Uid, os.Getuid())
 	case info.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("plugin run directory %s has mode %#o: allowed is 0700; run chmod 700 on it or choose another", dir, info.Mode().Perm())
+		return fmt.Errorf("plugin run directory %s has mode %#o: must be 0700; run chmod 700 on it or choose another", dir, info.Mode().Perm())
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ var states = []State{StateReady, StateStarting, StateBackoff, StateQuarantined, 
 
 const (
 	notUsed      = "not used yet"
-	processEnded = "the process ended"
+	processEnded = "the process exited"
 	// deathGrace is how long a process whose connection broke may take to turn
 	// out to be dead, before it is killed for it.
 	deathGrace = 200 * time.Millisecond
@@ -161,7 +161,7 @@ func (s *supervisor) setLocked(state State, reason string) {
 // run is the loop: from wanted to stopped.
 func (s *supervisor) run(ctx context.Context) {
 	defer func() {
-		s.set(StateStopped, "the host stops")
+		s.set(StateStopped, "the host is shutting down")
 		s.answer(s.away())
 		close(s.ended)
 	}()
@@ -247,7 +247,7 @@ func (s *supervisor) launch(ctx context.Context) (*generation, error) {
 	s.mu.Unlock()
 	s.host.metrics.starts.WithLabelValues(string(s.id.Kind), s.id.Name).Inc()
 	if s.config.Restricted && restrict.LandlockVersion() == 0 {
-		s.logger.Warn("restricted without Landlock, which this system does not have: it can read and write what the host's user can")
+		s.logger.Warn("Landlock is unavailable; the restricted plugin has the same file access as the host's user")
 	}
 	return start(ctx, l)
 }
@@ -266,7 +266,7 @@ func (s *supervisor) publish(g *generation) {
 	s.logger.Info("plugin is ready", "version", g.description.version, "generation", g.number, "pid", g.pid(), "took", time.Since(g.born))
 	why := ""
 	if s.config.OverrideBuiltin {
-		why = g.file.Path + " runs in place of the built-in: override_builtin is true"
+		why = g.file.Path + " overrides the built-in: override_builtin is true"
 	}
 	s.host.events.emit(s.event(EventStart, g, why))
 }
@@ -290,7 +290,7 @@ func (s *supervisor) serve(ctx context.Context, g *generation) error {
 		var why string
 		select {
 		case <-ctx.Done():
-			s.withdraw(g, StateDraining, "the host stops")
+			s.withdraw(g, StateDraining, "the host is shutting down")
 			if next != nil {
 				answer <- s.away()
 				s.host.background.Go(func() { (<-next).discard() })
@@ -356,16 +356,16 @@ func (s *supervisor) crashed(g *generation, why string) error {
 		reason = fmt.Sprintf("%s (%s)", why, exit)
 	}
 	if words := g.output.cause(); words != "" {
-		reason += "; it said: " + words
+		reason += "; last output: " + words
 	}
 	ev := s.event(EventCrash, g, reason)
 	how := exit.String()
 	if g.attached() {
-		how = "not known: its process is not the host's"
+		how = "unknown: the process is not managed by the host"
 	}
 	ev.Exit, ev.Uptime, ev.StderrSHA256 = how, time.Since(g.born), g.output.digest()
 	s.host.events.emit(ev)
-	s.logger.Error("plugin ended", "generation", g.number, "exit", how, "reason", why, "uptime", ev.Uptime, "last_words", g.output.words())
+	s.logger.Error("plugin exited", "generation", g.number, "exit", how, "reason", why, "uptime", ev.Uptime, "last_words", g.output.words())
 	return errors.New(reason)
 }
 
@@ -380,7 +380,7 @@ func (s *supervisor) pause(ctx context.Context, cause error) {
 	s.mu.Unlock()
 	reason := clip(cause.Error(), 512)
 	if away {
-		s.set(StateQuarantined, fmt.Sprintf("ended %d times within %v; last: %s", n, limits.QuarantineIn, reason))
+		s.set(StateQuarantined, fmt.Sprintf("exited %d times within %v; last: %s", n, limits.QuarantineIn, reason))
 		s.logger.Error("plugin is quarantined until it is reset", "exits", n, "reason", reason)
 		s.host.events.emit(s.event(EventQuarantine, nil, reason))
 		s.answer(cause)
@@ -388,7 +388,7 @@ func (s *supervisor) pause(ctx context.Context, cause error) {
 		return
 	}
 	wait := restartDelay(n, s.host.options.Backoff, random)
-	s.logger.Warn("plugin is away", "reason", reason, "next_start_in", wait)
+	s.logger.Warn("plugin is unavailable", "reason", reason, "next_start_in", wait)
 	s.set(StateBackoff, reason)
 	s.answer(cause)
 	if !s.sleep(ctx, wait) {

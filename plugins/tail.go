@@ -28,7 +28,7 @@ func (h *Host) Tail(ctx context.Context, id ID, last int, follow bool, each func
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if follow {
-		defer context.AfterFunc(h.ctx, func() { cancel(fmt.Errorf("log of plugin %s: the host stops: %w", id, ErrAway)) })()
+		defer context.AfterFunc(h.ctx, func() { cancel(fmt.Errorf("log of plugin %s: the host is shutting down: %w", id, ErrAway)) })()
 	}
 	return s.journal.tail(ctx, last, follow, each)
 }

@@ -37,20 +37,20 @@ const (
 func check(q *donav1.AnalysisQuery, r *pluginv1.EvaluateReply) (Measurement, *fault) {
 	switch {
 	case r.GetVerdict() < 0 || r.GetVerdict() > missing:
-		return Measurement{}, refuse(reasonVerdict, "verdict is %d: allowed are 0 to %d", r.GetVerdict(), missing)
+		return Measurement{}, refuse(reasonVerdict, "verdict is %d: must be between 0 and %d", r.GetVerdict(), missing)
 	case len(r.GetDetail()) > MaxDetail:
-		return Measurement{}, refuse(reasonDetail, "detail has %d bytes: allowed are at most %d", len(r.GetDetail()), MaxDetail)
+		return Measurement{}, refuse(reasonDetail, "detail has %d bytes: the limit is %d", len(r.GetDetail()), MaxDetail)
 	case !line.Is(r.GetDetail()):
 		return Measurement{}, refuse(reasonDetail, "detail is not one line of printable text")
 	case len(r.GetEvidence()) > MaxEvidence:
-		return Measurement{}, refuse(reasonEvidence, "evidence has %d bytes: allowed are at most %d", len(r.GetEvidence()), MaxEvidence)
+		return Measurement{}, refuse(reasonEvidence, "evidence has %d bytes: the limit is %d", len(r.GetEvidence()), MaxEvidence)
 	case len(r.GetState()) > MaxState:
-		return Measurement{}, refuse(reasonState, "state has %d bytes: allowed are at most %d", len(r.GetState()), MaxState)
+		return Measurement{}, refuse(reasonState, "state has %d bytes: the limit is %d", len(r.GetState()), MaxState)
 	}
 	m := Measurement{Detail: r.GetDetail(), Evidence: r.GetEvidence(), State: r.GetState()}
 	if d := r.GetRetryAfter(); d != nil {
 		if err := d.CheckValid(); err != nil || d.AsDuration() < 0 {
-			return Measurement{}, refuse(reasonRetry, "retry_after is not a duration from 0 up")
+			return Measurement{}, refuse(reasonRetry, "retry_after must be a non-negative duration")
 		}
 		m.RetryAfter = min(d.AsDuration(), MaxRetryAfter)
 	}
@@ -74,19 +74,19 @@ func verdict(q *donav1.AnalysisQuery, r *pluginv1.EvaluateReply) (v donav1.Verdi
 	switch r.GetVerdict() {
 	case pass:
 		if has && math.IsInf(value, 1) {
-			return missing, "the plugin says pass and measured +Inf"
+			return missing, "the plugin reported pass with a value of +Inf"
 		}
-		return pass, "the plugin says pass"
+		return pass, "the plugin reported pass"
 	case breach:
-		return breach, "the plugin says breach"
+		return breach, "the plugin reported breach"
 	case missing:
 		if r.GetDetail() == "" {
-			return missing, "the plugin says missing"
+			return missing, "the plugin reported missing"
 		}
 		return missing, ""
 	}
 	if !has {
-		return missing, "the plugin measured nothing"
+		return missing, "the plugin returned no data"
 	}
 	return Compare(q, value)
 }
@@ -101,9 +101,9 @@ func Compare(q *donav1.AnalysisQuery, value float64) (v donav1.Verdict, why stri
 	case math.IsNaN(value) || math.IsInf(value, -1):
 		return missing, fmt.Sprintf("value is %v", value)
 	case q == nil || !hasMax && !hasMin:
-		return missing, "the query has no bound"
+		return missing, "the query has no threshold"
 	case hasMax && !finite(q.GetMaxValue()) || hasMin && !finite(q.GetMinValue()):
-		return missing, "a bound of the query is not a finite number"
+		return missing, "a query threshold is not a finite number"
 	case math.IsInf(value, 1):
 		return breach, "value is +Inf"
 	case hasMax && value > q.GetMaxValue():

@@ -56,7 +56,7 @@ func identityOf(info fs.FileInfo) identity {
 }
 
 // errNotAsked means that a file has not had the time to say what it is.
-var errNotAsked = errors.New("it has not been asked yet which kind of plugin it is, as others came first: look again")
+var errNotAsked = errors.New("plugin kind not detected yet because other plugins are queued; try again")
 
 // kindsOf returns the kinds of plugins' files. For one that does not say it is
 // what an earlier file of the name said, and KindUnknown without that; one that
@@ -128,7 +128,7 @@ func (d *Dir) ask(ctx context.Context, run plugins.Run, name string, f *file) (p
 		return "", fmt.Errorf("%s: %w", f.path, errNotAsked)
 	}
 	if err != nil {
-		err = fmt.Errorf("%s does not say which kind of plugin it is: %w; cure that, or name it in the configuration under plugins.<kind>.%s", f.path, err, name)
+		err = fmt.Errorf("cannot detect the plugin kind of %s: %w; fix the plugin or configure it under plugins.<kind>.%s", f.path, err, name)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -149,11 +149,11 @@ func (d *Dir) describe(ctx context.Context, run plugins.Run, name string, f *fil
 		return "", err
 	}
 	if said.GetName() != name {
-		return "", fmt.Errorf("with --describe it calls itself %.64q: its file and folder must have its name", said.GetName())
+		return "", fmt.Errorf("--describe reports the name %.64q: the file and directory names must match it", said.GetName())
 	}
 	kind, ok := plugins.KindOf(said.GetKind())
 	if !ok {
-		return "", fmt.Errorf("with --describe it says it is of kind %s: this host runs %s", strings.ToLower(strings.TrimPrefix(said.GetKind().String(), "KIND_")), plugins.KindWords)
+		return "", fmt.Errorf("--describe reports kind %s: this host supports %s", strings.ToLower(strings.TrimPrefix(said.GetKind().String(), "KIND_")), plugins.KindWords)
 	}
 	return kind, nil
 }
@@ -167,21 +167,21 @@ func describe(ctx context.Context, run plugins.Run, file plugins.File, within ti
 	var refused *runner.StartError
 	words := line.Of(out.LastLine, 300)
 	if words != "" {
-		words = "; it said: " + words
+		words = "; last output: " + words
 	}
 	switch {
 	case errors.As(err, &refused):
 		return nil, refused
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, fmt.Errorf("run with --describe it has not ended within %v%s", within, words)
+		return nil, fmt.Errorf("--describe timed out after %v%s", within, words)
 	case err != nil:
-		return nil, fmt.Errorf("run with --describe: %w%s", err, words)
+		return nil, fmt.Errorf("--describe failed: %w%s", err, words)
 	case out.Exit.Code != 0:
-		return nil, fmt.Errorf("run with --describe it ended with %s%s", out.Exit, words)
+		return nil, fmt.Errorf("--describe exited with %s%s", out.Exit, words)
 	}
 	reply := new(pluginv1.DescribeReply)
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(out.Stdout, reply); err != nil {
-		return nil, fmt.Errorf("what it prints with --describe is not a description in JSON%s", words)
+		return nil, fmt.Errorf("--describe output is not a JSON plugin description%s", words)
 	}
 	return reply, nil
 }

@@ -87,7 +87,7 @@ func Open(o Options) (*Dir, error) {
 		dir, err = filepath.EvalSymlinks(dir)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("plugin directory %s: %w; make it, or choose another", o.Dir, unwrapped(err))
+		return nil, fmt.Errorf("plugin directory %s: %w; create it or choose another", o.Dir, unwrapped(err))
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, fmt.Errorf("plugin directory %s is not a directory: choose another", o.Dir)
@@ -159,7 +159,7 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 func (d *Dir) names() (names []string) {
 	for _, e := range d.entries(".") {
 		if !lock.ValidName(e) {
-			d.log.Debug("ignored in the plugin directory: a name is "+lock.NameWords, "entry", e)
+			d.log.Debug("ignored in the plugin directory: name must be "+lock.NameWords, "entry", e)
 			continue
 		}
 		if _, err := d.newest(e); err != nil {
@@ -167,7 +167,7 @@ func (d *Dir) names() (names []string) {
 			continue
 		}
 		if len(names) == MaxNames {
-			d.log.Warn("too many plugins in the plugin directory, those from here on are ignored", "entry", e, "allowed", MaxNames)
+			d.log.Warn("too many plugins in the plugin directory; ignoring the rest", "entry", e, "allowed", MaxNames)
 			break
 		}
 		names = append(names, e)
@@ -181,7 +181,7 @@ func (d *Dir) entries(rel string) []string {
 	// Without waiting: a pipe could be there.
 	f, err := os.OpenFile(filepath.Join(d.path, rel), os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		d.log.Debug("cannot be read in the plugin directory", "entry", rel, "error", unwrapped(err))
+		d.log.Debug("cannot read plugin directory entry", "entry", rel, "error", unwrapped(err))
 		return nil
 	}
 	defer func() { _ = f.Close() }()
@@ -191,7 +191,7 @@ func (d *Dir) entries(rel string) []string {
 		names = names[:maxEntries]
 	}
 	if err != nil && len(names) == 0 {
-		d.log.Debug("nothing in the plugin directory", "entry", rel, "error", err)
+		d.log.Debug("no usable plugin file in the plugin directory", "entry", rel, "error", err)
 	}
 	slices.Sort(names)
 	return names
@@ -221,6 +221,6 @@ func (d *Dir) newest(name string) (rel string, err error) {
 		}
 		d.log.Debug("ignored in the plugin directory: not for this platform", "entry", path.Join(name, v.String()), "platform", d.platform)
 	}
-	return "", fmt.Errorf("%s has no <version>/%s/%s: put the plugin's file there",
+	return "", fmt.Errorf("%s has no <version>/%s/%s: install the plugin for this platform",
 		filepath.Join(d.path, name), d.platform, name)
 }

@@ -44,7 +44,7 @@ func (d *Dir) open(rel string) (*file, error) {
 			continue
 		case "..":
 			if at == "." {
-				return nil, fmt.Errorf("%s: a symbolic link on its way leads out of the plugin directory: put the file itself there", filepath.Join(d.path, rel))
+				return nil, fmt.Errorf("%s: a symbolic link in the path points outside the plugin directory; replace the link with its target", filepath.Join(d.path, rel))
 			}
 			at = filepath.Dir(at)
 			continue
@@ -53,19 +53,19 @@ func (d *Dir) open(rel string) (*file, error) {
 		full := filepath.Join(d.path, next)
 		info, err := os.Lstat(full)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w: put the plugin's file there", full, unwrapped(err))
+			return nil, fmt.Errorf("%s: %w; install the plugin", full, unwrapped(err))
 		}
 		switch {
 		case info.Mode()&fs.ModeSymlink != 0:
 			if links++; links > maxLinks {
-				return nil, fmt.Errorf("%s: more than %d symbolic links on its way: put the file itself there", filepath.Join(d.path, rel), maxLinks)
+				return nil, fmt.Errorf("%s: more than %d symbolic links in the path; replace the links with their target", filepath.Join(d.path, rel), maxLinks)
 			}
 			to, err := os.Readlink(full)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", full, unwrapped(err))
 			}
 			if filepath.IsAbs(to) {
-				return nil, fmt.Errorf("%s is a symbolic link to %s: allowed are relative ones that stay within %s; put the file itself there", full, to, d.path)
+				return nil, fmt.Errorf("%s is a symbolic link to %s: links must be relative and stay within %s; replace the link with its target", full, to, d.path)
 			}
 			rest = append(strings.Split(filepath.ToSlash(to), "/"), rest...)
 			continue
@@ -79,7 +79,7 @@ func (d *Dir) open(rel string) (*file, error) {
 		}
 		at = next
 	}
-	return nil, fmt.Errorf("%s is a directory: put the plugin's file in its place", filepath.Join(d.path, rel))
+	return nil, fmt.Errorf("%s is a directory; replace it with the plugin executable", filepath.Join(d.path, rel))
 }
 
 // trusted refuses what others than its owner can change, and owners other than
@@ -89,10 +89,10 @@ func trusted(full string, info fs.FileInfo) error {
 		return fmt.Errorf("%s is setuid or setgid: a plugin runs as the host's user; run chmod ug-s on it", full)
 	}
 	if mode := info.Mode().Perm(); mode&0o022 != 0 {
-		return fmt.Errorf("%s has mode %#o, so that others can change what runs: expected is that only its owner can write; run chmod go-w on it", full, mode)
+		return fmt.Errorf("%s has mode %#o and is writable by group or others; run chmod go-w on it", full, mode)
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok && st.Uid != 0 && int(st.Uid) != os.Geteuid() {
-		return fmt.Errorf("%s belongs to user %d: it must belong to user %d, who runs the host, or to root; run chown on it", full, st.Uid, os.Geteuid())
+		return fmt.Errorf("%s belongs to user %d: the owner must be the host's user (%d) or root; run chown on it", full, st.Uid, os.Geteuid())
 	}
 	return nil
 }
@@ -102,13 +102,13 @@ func trusted(full string, info fs.FileInfo) error {
 func (d *Dir) openFile(full string, info fs.FileInfo, place string) (*file, error) {
 	switch {
 	case info.IsDir():
-		return nil, fmt.Errorf("%s is a directory: put the plugin's file in its place", full)
+		return nil, fmt.Errorf("%s is a directory; replace it with the plugin executable", full)
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is not a regular file: put the plugin's file in its place", full)
+		return nil, fmt.Errorf("%s is not a regular file; replace it with the plugin executable", full)
 	case info.Mode().Perm()&0o111 == 0:
 		return nil, fmt.Errorf("%s is not executable: run chmod +x on it", full)
 	case info.Size() > image.MaxSize:
-		return nil, fmt.Errorf("%s has %d bytes: allowed are at most %d", full, info.Size(), image.MaxSize)
+		return nil, fmt.Errorf("%s has %d bytes: the limit is %d", full, info.Size(), image.MaxSize)
 	}
 	if err := trusted(full, info); err != nil {
 		return nil, err
@@ -120,13 +120,13 @@ func (d *Dir) openFile(full string, info fs.FileInfo, place string) (*file, erro
 	now, err := f.Stat()
 	if err != nil || !os.SameFile(info, now) {
 		_ = f.Close()
-		return nil, fmt.Errorf("%s was replaced while it was looked at: try again", full)
+		return nil, fmt.Errorf("%s was replaced during verification; try again", full)
 	}
 	opened := &file{File: f, path: full, info: now, folder: filepath.Dir(place), name: filepath.Base(place)}
 	opened.script = isScript(opened)
 	if rel, err := filepath.Rel(opened.folder, full); opened.script && (err != nil || !filepath.IsLocal(rel)) {
 		_ = f.Close()
-		return nil, fmt.Errorf("%s is where a symbolic link in %s leads to: a script runs with its folder, so that it has to be there itself", full, opened.folder)
+		return nil, fmt.Errorf("%s is the target of a symbolic link in %s: a script must be stored inside its own plugin directory", full, opened.folder)
 	}
 	return opened, nil
 }

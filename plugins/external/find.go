@@ -33,7 +33,7 @@ type loadFunc func(f *file, expected string) (program plugins.Program, digest st
 
 func (d *Dir) find(id plugins.ID, load loadFunc) (plugins.File, error) {
 	if !lock.ValidName(id.Name) {
-		return plugins.File{}, fmt.Errorf("plugin name %.64q: allowed are %s", id.Name, lock.NameWords)
+		return plugins.File{}, fmt.Errorf("plugin name %.64q: must be %s", id.Name, lock.NameWords)
 	}
 	p, err := d.pin(id)
 	if err != nil {
@@ -173,7 +173,7 @@ func stateOf(f *file) (state string, settled bool, err error) {
 			return err
 		}
 		if entries++; entries > 2*image.MaxFiles {
-			return fmt.Errorf("has more than %d entries, which is the most", 2*image.MaxFiles)
+			return fmt.Errorf("exceeds the limit of %d entries", 2*image.MaxFiles)
 		}
 		now := identityOf(info)
 		settled = settled && now.settled()

@@ -33,7 +33,7 @@ func (d *Dir) hold(ctx context.Context) (release func(), err error) {
 		select {
 		case <-ctx.Done():
 			_ = f.Close()
-			return nil, fmt.Errorf("plugin directory %s is being changed by somebody else: %w; try again", d.path, ctx.Err())
+			return nil, fmt.Errorf("plugin directory %s is locked by another process: %w; try again", d.path, ctx.Err())
 		case <-time.After(holdPause):
 		}
 	}

@@ -49,21 +49,21 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 	if err != nil {
 		// The copy is gone when somebody reads this.
 		words := strings.ReplaceAll(err.Error(), filepath.Join(stage.path, "new", entry), where(from, entry))
-		return Installed{}, fmt.Errorf("%s is not installed: %s", from, strings.ReplaceAll(words, filepath.Join(stage.path, "new"), from))
+		return Installed{}, fmt.Errorf("cannot install %s: %s", from, strings.ReplaceAll(words, filepath.Join(stage.path, "new"), from))
 	}
 	kind, known := plugins.KindOf(said.Kind)
 	_, version := lock.ParseVersion(said.Version)
 	switch {
 	case !lock.ValidName(said.Name):
-		return Installed{}, fmt.Errorf("%s calls itself %.80q: allowed are %s", from, said.Name, lock.NameWords)
+		return Installed{}, fmt.Errorf("%s reports the name %.80q: must be %s", from, said.Name, lock.NameWords)
 	case !version:
-		return Installed{}, fmt.Errorf("%s has version %.80q: allowed is a semantic version, such as 1.2.0", from, said.Version)
+		return Installed{}, fmt.Errorf("%s has version %.80q: must be a semantic version, such as 1.2.0", from, said.Version)
 	case !known:
-		return Installed{}, fmt.Errorf("%s is of a kind that is not known: known are %s", from, plugins.KindWords)
+		return Installed{}, fmt.Errorf("%s reports an unknown kind: valid kinds are %s", from, plugins.KindWords)
 	}
 	if entry != said.Name {
 		if info, err := os.Stat(from); err == nil && info.IsDir() {
-			return Installed{}, fmt.Errorf("%s calls itself %q: its folder and the script in it must have its name", from, said.Name)
+			return Installed{}, fmt.Errorf("%s reports the name %q: the directory and script names must match it", from, said.Name)
 		}
 		if err := os.Rename(filepath.Join(stage.path, "new", entry), filepath.Join(stage.path, "new", said.Name)); err != nil {
 			return Installed{}, err
@@ -87,7 +87,7 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 			done.There = true
 			return done, nil
 		case !replace:
-			return Installed{}, fmt.Errorf("%s is not installed: version %s of %s is there already with other bytes, in %s; raise its version, or replace it with --replace", from, said.Version, said.Name, folder)
+			return Installed{}, fmt.Errorf("cannot install %s: version %s of %s already exists in %s with different contents; increase the version or use --replace", from, said.Version, said.Name, folder)
 		}
 		if err := exchange(filepath.Join(stage.path, "new"), folder); err != nil {
 			return Installed{}, fmt.Errorf("replace %s: %w", folder, err)
@@ -95,10 +95,10 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 		return done, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
-		return Installed{}, fmt.Errorf("make %s: %w", filepath.Dir(folder), unwrapped(err))
+		return Installed{}, fmt.Errorf("create %s: %w", filepath.Dir(folder), unwrapped(err))
 	}
 	if err := os.Rename(filepath.Join(stage.path, "new"), folder); err != nil {
-		return Installed{}, fmt.Errorf("put it into %s: %w", folder, unwrapped(err))
+		return Installed{}, fmt.Errorf("move the plugin to %s: %w", folder, unwrapped(err))
 	}
 	return done, nil
 }
@@ -126,7 +126,7 @@ func (d *Dir) sumAt(rel string) (string, error) {
 func copyIn(from, to string) (entry string, err error) {
 	info, err := os.Stat(from)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w: name the plugin's file, or the folder of its script", from, unwrapped(err))
+		return "", fmt.Errorf("%s: %w; specify the plugin executable or script directory", from, unwrapped(err))
 	}
 	if info.IsDir() {
 		abs, err := filepath.Abs(from)
@@ -135,12 +135,12 @@ func copyIn(from, to string) (entry string, err error) {
 		}
 		entry = filepath.Base(abs)
 		if _, err := os.Lstat(filepath.Join(from, entry)); err != nil {
-			return "", fmt.Errorf("%s is a folder without a script %s in it: name the plugin's file, or the folder of its script", from, entry)
+			return "", fmt.Errorf("%s is a directory without a script named %s; specify the plugin executable or script directory", from, entry)
 		}
 		return entry, copyFolder(from, to)
 	}
 	if !info.Mode().IsRegular() {
-		return "", fmt.Errorf("%s is not a regular file: name the plugin's file, or the folder of its script", from)
+		return "", fmt.Errorf("%s is not a regular file; specify the plugin executable or script directory", from)
 	}
 	f, err := os.Open(from)
 	if err != nil {

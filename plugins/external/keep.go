@@ -69,7 +69,7 @@ func (d *Dir) Pin(ctx context.Context, run plugins.Run, requests ...PinRequest) 
 		before, was := pins.Entry(r.Name)
 		e, err := d.entry(ctx, run, r, before)
 		if err == nil && all && changedDigest(before, e) {
-			err = fmt.Errorf("%s %s is pinned, and its file has changed since: look at what changed it; to pin it as it is now, run dona plugin lock %s", r.Name, e.Version, r.Name)
+			err = fmt.Errorf("%s %s has changed since it was pinned; review the change, then run dona plugin lock %s", r.Name, e.Version, r.Name)
 		}
 		if err != nil {
 			problems = append(problems, err)
@@ -116,7 +116,7 @@ func changedDigest(before, now lock.Entry) bool {
 func (d *Dir) entry(ctx context.Context, run plugins.Run, r PinRequest, before lock.Entry) (lock.Entry, error) {
 	e := lock.Entry{Name: r.Name, Version: r.Version, Kind: r.Kind, Platforms: map[string]string{}}
 	if !lock.ValidName(r.Name) {
-		return e, fmt.Errorf("plugin name %.64q: allowed are %s", r.Name, lock.NameWords)
+		return e, fmt.Errorf("plugin name %.64q: must be %s", r.Name, lock.NameWords)
 	}
 	if e.Version == "" {
 		var err error
@@ -124,7 +124,7 @@ func (d *Dir) entry(ctx context.Context, run plugins.Run, r PinRequest, before l
 			return e, err
 		}
 	} else if _, ok := lock.ParseVersion(e.Version); !ok {
-		return e, fmt.Errorf("version %.64q of %s: allowed is a semantic version, such as 1.2.0", e.Version, r.Name)
+		return e, fmt.Errorf("version %.64q of %s: must be a semantic version, such as 1.2.0", e.Version, r.Name)
 	}
 	if before.Version == e.Version {
 		maps.Copy(e.Platforms, before.Platforms)
@@ -146,22 +146,22 @@ func (d *Dir) entry(ctx context.Context, run plugins.Run, r PinRequest, before l
 		here = true
 		switch kind, ok := plugins.KindOf(said.Kind); {
 		case said.Name != r.Name:
-			return e, fmt.Errorf("%s calls itself %.64q: its file and folder must have its name", r.Name, said.Name)
+			return e, fmt.Errorf("%s reports the name %.64q: the file and directory names must match it", r.Name, said.Name)
 		case said.Version != e.Version:
-			return e, fmt.Errorf("%s is in the folder %s and calls itself version %.64s: put it into the folder of its version", r.Name, e.Version, said.Version)
+			return e, fmt.Errorf("%s is in directory %s but reports version %.64s; move it to the directory for that version", r.Name, e.Version, said.Version)
 		case !ok:
-			return e, fmt.Errorf("%s is of a kind that is not known: known are %s", r.Name, plugins.KindWords)
+			return e, fmt.Errorf("%s reports an unknown kind: valid kinds are %s", r.Name, plugins.KindWords)
 		case r.Kind != "" && r.Kind != string(kind):
-			return e, fmt.Errorf("%s says that it is of kind %s: it cannot be pinned as %s", r.Name, kind, r.Kind)
+			return e, fmt.Errorf("%s reports kind %s and cannot be pinned as %s", r.Name, kind, r.Kind)
 		default:
 			e.Kind = string(kind)
 		}
 	}
 	switch {
 	case len(e.Platforms) == 0:
-		return e, fmt.Errorf("%s has no <os>_<arch>/%s: put the plugin's file there", filepath.Join(d.path, r.Name, e.Version), r.Name)
+		return e, fmt.Errorf("%s has no <os>_<arch>/%s: install that version first", filepath.Join(d.path, r.Name, e.Version), r.Name)
 	case e.Kind == "" && !here:
-		return e, fmt.Errorf("%s %s has no file for %s, so that it cannot be asked which kind of plugin it is: say it with --kind", r.Name, e.Version, d.platform)
+		return e, fmt.Errorf("%s %s has no file for %s, so its kind cannot be detected; specify --kind", r.Name, e.Version, d.platform)
 	}
 	return e, nil
 }
@@ -226,7 +226,7 @@ func (d *Dir) examine(ctx context.Context, run plugins.Run, rel, platform string
 	defer program.Close()
 	reply, err := describe(ctx, run, plugins.File{Path: f.path, Digest: digest, Source: plugins.SourceFile, Program: program}, examineTime)
 	if err != nil {
-		return nil, "", fmt.Errorf("%s does not say what it is: %w", f.path, err)
+		return nil, "", fmt.Errorf("cannot read the plugin description of %s: %w", f.path, err)
 	}
 	return &said{Name: reply.GetName(), Version: reply.GetVersion(), Kind: reply.GetKind()}, digest, nil
 }
@@ -259,7 +259,7 @@ func (d *Dir) Verify() (checked []Checked, unpinned []string, err error) {
 				continue // for other machines
 			}
 			if c.Expected == "" {
-				c.Problem = fmt.Sprintf("it is not pinned for %s: run dona plugin lock %s", platform, e.Name)
+				c.Problem = fmt.Sprintf("not pinned for %s: run dona plugin lock %s", platform, e.Name)
 			} else if f, err := d.open(rel); err != nil {
 				c.Problem = err.Error()
 			} else {

@@ -39,7 +39,7 @@ func (d *Dir) Pins() (*lock.Lock, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", path, unwrapped(err))
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is not a regular file: put the list itself there", path)
+		return nil, fmt.Errorf("%s is not a regular file (symbolic links are not supported); replace it with a regular file", path)
 	}
 	if err := trusted(path, info); err != nil {
 		return nil, err
@@ -53,11 +53,11 @@ func (d *Dir) Pins() (*lock.Lock, error) {
 	}
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: write it as the user who reads it", path, unwrapped(err))
+		return nil, fmt.Errorf("%s: %w; make it readable by the user that runs the host", path, unwrapped(err))
 	}
 	defer func() { _ = f.Close() }()
 	if opened, err := f.Stat(); err != nil || !os.SameFile(info, opened) {
-		return nil, fmt.Errorf("%s was replaced while it was looked at: try again", path)
+		return nil, fmt.Errorf("%s was replaced during verification; try again", path)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, lock.MaxSize+1))
 	if err != nil {
@@ -107,18 +107,18 @@ func (d *Dir) pin(id plugins.ID) (pin, error) {
 	case !ok && d.unpinned:
 		return pin{}, nil
 	case !ok:
-		return pin{}, fmt.Errorf("%s is not in %s, and what is not pinned does not run: look at it, and run dona plugin lock %s", id.Name, d.LockPath(), id.Name)
+		return pin{}, fmt.Errorf("%s is not pinned in %s; review it, then run dona plugin lock %s", id.Name, d.LockPath(), id.Name)
 	case id.Kind == plugins.KindUnknown:
 		return pin{}, fmt.Errorf("%s is pinned as kind %s now: use %s/%s", id.Name, e.Kind, e.Kind, id.Name)
 	case string(id.Kind) != e.Kind:
-		return pin{}, fmt.Errorf("%s has kind %s in %s: expected %s; name it plugins.%s.%s in the configuration, or pin it again", id.Name, e.Kind, d.LockPath(), id.Kind, e.Kind, id.Name)
+		return pin{}, fmt.Errorf("%s has kind %s in %s: expected %s; configure it as plugins.%s.%s or pin it again", id.Name, e.Kind, d.LockPath(), id.Kind, e.Kind, id.Name)
 	case digest == "":
-		return pin{}, fmt.Errorf("%s %s is pinned in %s, but not for %s: put its file for this platform there, and run dona plugin lock %s", id.Name, e.Version, d.LockPath(), d.platform, id.Name)
+		return pin{}, fmt.Errorf("%s %s is pinned in %s, but not for %s; install it for this platform and run dona plugin lock %s", id.Name, e.Version, d.LockPath(), d.platform, id.Name)
 	}
 	return pin{version: e.Version, digest: digest}, nil
 }
 
 // differs says that a file is not what the lock pins.
 func (d *Dir) differs(path, name string, p pin, actual string) error {
-	return fmt.Errorf("%s has the digest %s: expected %s, which %s pins for %s; put the file back, or look at what changed it and run dona plugin lock %s", path, actual, p.digest, lock.Name, p.version, name)
+	return fmt.Errorf("%s has the digest %s: expected %s, which %s pins for %s; restore the file, or review the change and run dona plugin lock %s", path, actual, p.digest, lock.Name, p.version, name)
 }

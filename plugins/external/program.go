@@ -169,5 +169,5 @@ func (t *tree) Close() {}
 
 // changed says that a file is not any more what it was when it was verified.
 func changed(path, expected, actual string) error {
-	return fmt.Errorf("%s changed while it was being started: it has the digest %s, expected %s; nothing of it was run", path, actual, expected)
+	return fmt.Errorf("%s changed while it was being started: it has the digest %s, expected %s; it was not run", path, actual, expected)
 }

@@ -29,10 +29,10 @@ const (
 )
 
 // ErrNoSeals means that this system has no memory that can be sealed and run.
-var ErrNoSeals = errors.New("this system has no sealed memory to run programs from")
+var ErrNoSeals = errors.New("this system cannot run programs from sealed memory")
 
 // errTooLarge is the end of whatever is over MaxSize.
-var errTooLarge = fmt.Errorf("has more than %d bytes, which is the most", MaxSize)
+var errTooLarge = fmt.Errorf("exceeds the limit of %d bytes", MaxSize)
 
 // Sum returns the digest of a file, from its start.
 func Sum(f io.ReaderAt) (string, error) {

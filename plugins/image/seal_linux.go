@@ -37,12 +37,12 @@ func Seal(f io.ReaderAt, name string) (sealed *os.File, digest string, err error
 	// descriptor is, that is the case.
 	readOnly, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, "", fmt.Errorf("%w: open it again: %w", ErrNoSeals, err)
+		return nil, "", fmt.Errorf("%w: reopen: %w", ErrNoSeals, err)
 	}
 	defer func() { _ = unix.Close(readOnly) }()
 	high, err := unix.FcntlInt(uintptr(readOnly), unix.F_DUPFD_CLOEXEC, least)
 	if err != nil {
-		return nil, "", fmt.Errorf("%w: a descriptor from %d on: %w", ErrNoSeals, least, err)
+		return nil, "", fmt.Errorf("%w: allocate descriptor %d or higher: %w", ErrNoSeals, least, err)
 	}
 	sealed = os.NewFile(uintptr(high), name)
 	_ = writable.Close()

@@ -36,7 +36,7 @@ func leaves(root *os.Root, check func(path string, info fs.FileInfo) error) (all
 			return err
 		}
 		if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
-			return fmt.Errorf("the name %.80q is not allowed in a plugin's folder: it has to be text without control characters", name)
+			return fmt.Errorf("invalid file name %.80q in a plugin directory: must be UTF-8 without control characters", name)
 		}
 		l := leaf{path: name, info: info}
 		switch {
@@ -45,12 +45,12 @@ func leaves(root *os.Root, check func(path string, info fs.FileInfo) error) (all
 				return err
 			}
 			if _, err := root.Stat(name); err != nil {
-				return fmt.Errorf("%s is a symbolic link to %.200q: allowed are those that lead to something in the plugin's folder; put the file itself there", name, l.to)
+				return fmt.Errorf("%s is a symbolic link to %.200q: the target must exist inside the plugin's directory; replace the link with its target", name, l.to)
 			}
 		case info.IsDir():
 			return check(name, info)
 		case !info.Mode().IsRegular():
-			return fmt.Errorf("%s is not a regular file: a plugin's folder has files, folders and links", name)
+			return fmt.Errorf("%s is not a regular file, directory or symbolic link", name)
 		default:
 			if err := check(name, info); err != nil {
 				return err
@@ -60,9 +60,9 @@ func leaves(root *os.Root, check func(path string, info fs.FileInfo) error) (all
 		all = append(all, l)
 		switch {
 		case len(all) > MaxFiles:
-			return fmt.Errorf("the folder has more than %d files, which is the most", MaxFiles)
+			return fmt.Errorf("the directory exceeds the limit of %d files", MaxFiles)
 		case size > MaxSize:
-			return fmt.Errorf("the folder %w", errTooLarge)
+			return fmt.Errorf("the directory %w", errTooLarge)
 		}
 		return nil
 	})
@@ -158,7 +158,7 @@ func readLeaf(root *os.Root, l leaf, left int64, sum io.Writer, take func(leaf, 
 	}
 	defer func() { _ = f.Close() }()
 	if now, err := f.Stat(); err != nil || !os.SameFile(l.info, now) || now.Mode() != l.info.Mode() {
-		return 0, fmt.Errorf("%s was replaced while it was looked at: try again", l.path)
+		return 0, fmt.Errorf("%s was replaced during verification; try again", l.path)
 	}
 	content := &io.LimitedReader{R: f, N: left + 1}
 	read := io.TeeReader(content, sum)
@@ -169,7 +169,7 @@ func readLeaf(root *os.Root, l leaf, left int64, sum io.Writer, take func(leaf, 
 		return 0, err
 	}
 	if content.N == 0 {
-		return 0, fmt.Errorf("the folder %w", errTooLarge)
+		return 0, fmt.Errorf("the directory %w", errTooLarge)
 	}
 	return content.N - 1, nil
 }

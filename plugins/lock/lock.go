@@ -39,7 +39,7 @@ var (
 )
 
 // NameWords say which names there can be.
-const NameWords = "1 to 63 of a-z, 0-9 and -"
+const NameWords = "1 to 63 characters from a-z, 0-9 and -"
 
 // ValidName reports whether a plugin can have a name.
 func ValidName(name string) bool { return nameGrammar.MatchString(name) }
@@ -111,7 +111,7 @@ func (l *Lock) Format() []byte {
 func Write(path string, l *Lock) error {
 	text := l.Format()
 	if _, err := Parse(path, text); err != nil {
-		return fmt.Errorf("nothing was written, because it would not hold: %w", err)
+		return fmt.Errorf("lock file not written because it would be invalid: %w", err)
 	}
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+Name+"-*") // with mode 0600

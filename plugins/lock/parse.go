@@ -52,21 +52,21 @@ func (p *parser) add(n *yaml.Node, format string, args ...any) {
 
 func (p *parser) parse(data []byte) (entries []Entry) {
 	if len(data) > MaxSize {
-		p.add(nil, "is too long: allowed are at most %d bytes", MaxSize)
+		p.add(nil, "is too long: the limit is %d bytes", MaxSize)
 		return nil
 	}
 	var doc yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	switch err := decoder.Decode(&doc); {
 	case errors.Is(err, io.EOF):
-		p.add(nil, "is empty: a lock without plugins is []")
+		p.add(nil, "is empty: use [] for a lock file without plugins")
 		return nil
 	case err != nil:
 		p.add(nil, "is not YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 		return nil
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		p.add(nil, "has more than one document: allowed is one")
+		p.add(nil, "has more than one document: only one is allowed")
 		return nil
 	}
 	list := doc.Content[0]
@@ -75,14 +75,14 @@ func (p *parser) parse(data []byte) (entries []Entry) {
 		return nil
 	}
 	if n := len(list.Content); n > MaxEntries {
-		p.add(list, "has %d plugins: allowed are at most %d", n, MaxEntries)
+		p.add(list, "has %d plugins: the limit is %d", n, MaxEntries)
 		return nil
 	}
 	first := map[string]int{}
 	for _, n := range list.Content {
 		e, ok := p.entry(n)
 		if line, twice := first[e.Name]; twice && ok {
-			p.add(n, "plugin %s is there a second time, first in line %d: one version of a plugin is pinned; keep the one that is to run", e.Name, line)
+			p.add(n, "duplicate plugin %s, first listed on line %d: only one version can be pinned", e.Name, line)
 			continue
 		}
 		first[e.Name] = n.Line
@@ -102,24 +102,24 @@ var keys = []string{"name", "version", "kind", "platforms"}
 // entry reads one plugin, and reports whether all of it held.
 func (p *parser) entry(n *yaml.Node) (e Entry, ok bool) {
 	before := len(p.problems)
-	fields := p.mapping(n, "a plugin is a mapping with "+strings.Join(keys, ", "))
+	fields := p.mapping(n, "a plugin entry must be a mapping with "+strings.Join(keys, ", "))
 	if len(p.problems) > before {
 		return e, false
 	}
 	for _, f := range fields {
 		if !slices.Contains(keys, f.key.Value) {
-			p.add(f.key, "%s is not known here: allowed are %s", quote(f.key.Value), strings.Join(keys, ", "))
+			p.add(f.key, "unknown key %s: valid keys are %s", quote(f.key.Value), strings.Join(keys, ", "))
 		}
 	}
 	text := func(key string, valid func(string) bool, allowed string) string {
 		f, there := find(fields, key)
 		switch {
 		case !there:
-			p.add(n, "%s is missing: allowed is %s", key, allowed)
+			p.add(n, "%s is missing: must be %s", key, allowed)
 		case f.value.Kind != yaml.ScalarNode || !plain(f.value):
-			p.add(f.value, "%s is not a single value: allowed is %s", key, allowed)
+			p.add(f.value, "%s is not a single value: must be %s", key, allowed)
 		case !valid(f.value.Value):
-			p.add(f.value, "%s is %s: allowed is %s", key, quote(f.value.Value), allowed)
+			p.add(f.value, "%s is %s: must be %s", key, quote(f.value.Value), allowed)
 		default:
 			return f.value.Value
 		}
@@ -131,24 +131,24 @@ func (p *parser) entry(n *yaml.Node) (e Entry, ok bool) {
 	if f, there := find(fields, "platforms"); there {
 		e.Platforms = p.platforms(f.value)
 	} else {
-		p.add(n, "platforms is missing: it says the digest of the file, such as linux_amd64: sha256:…")
+		p.add(n, "platforms is missing: list the file digests, such as linux_amd64: sha256:…")
 	}
 	return e, len(p.problems) == before
 }
 
 func (p *parser) platforms(n *yaml.Node) map[string]string {
 	all := map[string]string{}
-	for _, f := range p.mapping(n, "platforms is a mapping of <os>_<arch> to sha256:…") {
+	for _, f := range p.mapping(n, "platforms must be a mapping of <os>_<arch> to sha256:…") {
 		switch {
 		case !ValidPlatform(f.key.Value):
-			p.add(f.key, "%s is no platform: allowed is <os>_<arch>, such as linux_amd64", quote(f.key.Value))
+			p.add(f.key, "invalid platform %s: must be <os>_<arch>, such as linux_amd64", quote(f.key.Value))
 		case f.value.Kind != yaml.ScalarNode || !plain(f.value) || !digestGrammar.MatchString(f.value.Value):
-			p.add(f.value, "%s has the digest %s: allowed is sha256: and 64 of 0-9 and a-f", f.key.Value, quote(f.value.Value))
+			p.add(f.value, "%s has the digest %s: must be sha256: followed by 64 lowercase hex digits", f.key.Value, quote(f.value.Value))
 		}
 		all[f.key.Value] = f.value.Value
 	}
 	if len(all) == 0 && n.Kind == yaml.MappingNode {
-		p.add(n, "platforms is empty: it says the digest of the file, such as linux_amd64: sha256:…")
+		p.add(n, "platforms is empty: list the file digests, such as linux_amd64: sha256:…")
 	}
 	return all
 }
@@ -175,7 +175,7 @@ func (p *parser) mapping(n *yaml.Node, expected string) (fields []field) {
 		case f.key.Kind != yaml.ScalarNode || !plain(f.key):
 			p.add(f.key, "%s", expected)
 		case twice:
-			p.add(f.key, "%s is there a second time", quote(f.key.Value))
+			p.add(f.key, "duplicate key %s", quote(f.key.Value))
 		default:
 			fields = append(fields, f)
 		}

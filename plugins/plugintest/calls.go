@@ -148,17 +148,17 @@ func (c *caller) inputs() []input {
 			x.Group, x.Region, x.Labels = odd, odd, map[string]string{odd: odd}
 		}
 		return c.asked([]input{
-			{"nothing but an instance", &pluginv1.CompileRequest{}},
-			{"a candidate that is empty", &pluginv1.CompileRequest{Scope: "service/x", Candidates: []*pluginv1.Candidate{{}}}},
-			{"two candidates with one id", &pluginv1.CompileRequest{Scope: "service/x", Candidates: []*pluginv1.Candidate{{Id: "a", Weight: 1}, {Id: "a", Weight: 1}}}},
+			{"only an instance ID", &pluginv1.CompileRequest{}},
+			{"an empty candidate", &pluginv1.CompileRequest{Scope: "service/x", Candidates: []*pluginv1.Candidate{{}}}},
+			{"duplicate candidate IDs", &pluginv1.CompileRequest{Scope: "service/x", Candidates: []*pluginv1.Candidate{{Id: "a", Weight: 1}, {Id: "a", Weight: 1}}}},
 			{"weights of 0", &pluginv1.CompileRequest{Scope: "service/x", Candidates: []*pluginv1.Candidate{{Id: "a"}, {Id: "b"}}}},
-			{"NaN, infinities and largest numbers", strange},
-			{"text of every kind", text},
-			{"a text of 900 KB", &pluginv1.CompileRequest{Scope: long, Candidates: candidates(2, 4).GetCandidates()}},
+			{"NaN, infinities and maximum values", strange},
+			{"Unicode and control characters", text},
+			{"a 900 KB string", &pluginv1.CompileRequest{Scope: long, Candidates: candidates(2, 4).GetCandidates()}},
 			{"30,000 candidates, 5 MB", candidates(30_000, 5)},
 			{"a previous plan of another strategy", &pluginv1.CompileRequest{Scope: "service/x", Candidates: candidates(2, 6).GetCandidates(),
 				Previous: &donav1.Plan{Strategy: odd, Algorithm: 99, Weights: map[string]uint32{"gone": 1}}}},
-			{"fields of a later version", withUnknown(candidates(3, 7), unknown)},
+			{"unknown fields from a later version", withUnknown(candidates(3, 7), unknown)},
 		})
 	case plugins.KindProbe:
 		with := func(change func(*pluginv1.CheckRequest)) *pluginv1.CheckRequest {
@@ -167,13 +167,13 @@ func (c *caller) inputs() []input {
 			return r
 		}
 		return c.asked([]input{
-			{"nothing but an instance", &pluginv1.CheckRequest{}},
+			{"only an instance ID", &pluginv1.CheckRequest{}},
 			{"no timeout", with(func(r *pluginv1.CheckRequest) { r.Timeout = nil })},
 			{"a negative timeout", with(func(r *pluginv1.CheckRequest) { r.Timeout = durationpb.New(-time.Second) })},
-			{"a timeout that is no duration", with(func(r *pluginv1.CheckRequest) { r.Timeout = &durationpb.Duration{Seconds: math.MaxInt64, Nanos: -1} })},
-			{"a level that does not exist", with(func(r *pluginv1.CheckRequest) { r.Level = 99 })},
+			{"an invalid timeout", with(func(r *pluginv1.CheckRequest) { r.Timeout = &durationpb.Duration{Seconds: math.MaxInt64, Nanos: -1} })},
+			{"an unknown level", with(func(r *pluginv1.CheckRequest) { r.Level = 99 })},
 			{"an address without a port", with(func(r *pluginv1.CheckRequest) { r.EndpointAddress = "127.0.0.1" })},
-			{"text of every kind", with(func(r *pluginv1.CheckRequest) { r.EndpointAddress, r.Url = odd, odd })},
+			{"Unicode and control characters", with(func(r *pluginv1.CheckRequest) { r.EndpointAddress, r.Url = odd, odd })},
 			{"an address of 900 KB", with(func(r *pluginv1.CheckRequest) { r.EndpointAddress = long })},
 			{"an empty proxy", &pluginv1.CheckRequest{Proxy: &controlplanev1.Proxy{}, Level: 1, Timeout: durationpb.New(time.Second)}},
 			{"a million statuses, 5 MB", with(func(r *pluginv1.CheckRequest) {
@@ -182,7 +182,7 @@ func (c *caller) inputs() []input {
 					r.ExpectStatus[i] = math.MaxUint32
 				}
 			})},
-			{"fields of a later version", withUnknown(c.endpoint(time.Second), unknown)},
+			{"unknown fields from a later version", withUnknown(c.endpoint(time.Second), unknown)},
 		})
 	}
 	with := func(change func(*pluginv1.EvaluateRequest)) *pluginv1.EvaluateRequest {
@@ -191,26 +191,26 @@ func (c *caller) inputs() []input {
 		return r
 	}
 	return c.asked([]input{
-		{"nothing but an instance", &pluginv1.EvaluateRequest{}},
+		{"only an instance ID", &pluginv1.EvaluateRequest{}},
 		{"no query", with(func(r *pluginv1.EvaluateRequest) { r.Query = nil })},
 		{"an empty query", with(func(r *pluginv1.EvaluateRequest) { r.Query = &donav1.AnalysisQuery{} })},
 		{"no windows", with(func(r *pluginv1.EvaluateRequest) { r.Canary, r.Stable = nil, nil })},
 		{"more errors than requests", with(func(r *pluginv1.EvaluateRequest) { r.Canary = &pluginv1.Window{Requests: 1, Errors: math.MaxUint64} })},
 		{"a histogram with bounds and no counts", with(func(r *pluginv1.EvaluateRequest) { r.Canary.Counts = nil })},
 		{"a histogram with counts and no bounds", with(func(r *pluginv1.EvaluateRequest) { r.Canary.UpperUs = nil })},
-		{"a histogram that runs backwards", with(func(r *pluginv1.EvaluateRequest) {
+		{"a histogram with descending bounds", with(func(r *pluginv1.EvaluateRequest) {
 			r.Canary.UpperUs, r.Canary.Counts = []uint64{9, 1}, []uint64{math.MaxUint64, 0}
 		})},
-		{"bounds that are NaN and infinite", with(func(r *pluginv1.EvaluateRequest) {
+		{"NaN and infinite thresholds", with(func(r *pluginv1.EvaluateRequest) {
 			r.Query.MaxValue, r.Query.MinValue, r.Query.HasMinValue = math.NaN(), math.Inf(-1), true
 		})},
-		{"a state that is not its own", with(func(r *pluginv1.EvaluateRequest) { r.State = []byte(odd) })},
-		{"text of every kind", with(func(r *pluginv1.EvaluateRequest) {
+		{"state from another plugin", with(func(r *pluginv1.EvaluateRequest) { r.State = []byte(odd) })},
+		{"Unicode and control characters", with(func(r *pluginv1.EvaluateRequest) {
 			r.Service, r.CanaryVariant, r.RolloutId, r.Query.Name, r.Query.Query = odd, odd, odd, odd, odd
 		})},
 		{"a query of 900 KB", with(func(r *pluginv1.EvaluateRequest) { r.Query.Query = long })},
 		{"a state of 15 MB", with(func(r *pluginv1.EvaluateRequest) { r.State = make([]byte, 15_000_000) })},
-		{"fields of a later version", withUnknown(c.query(), unknown)},
+		{"unknown fields from a later version", withUnknown(c.query(), unknown)},
 	})
 }
 
@@ -241,7 +241,7 @@ func (c *caller) send(ctx context.Context, req proto.Message) error {
 		_, err := pluginv1.NewAnalysisClient(c.conn).Evaluate(ctx, r)
 		return err
 	}
-	return fmt.Errorf("no call takes %T", req)
+	return fmt.Errorf("unsupported request type %T", req)
 }
 
 // many makes n calls, at most as many at once as the plugin takes, and returns the

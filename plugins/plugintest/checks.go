@@ -24,16 +24,16 @@ import (
 func checkStart(ctx context.Context, r *run) error {
 	s, err := open(ctx, r.target)
 	if err != nil {
-		return broke("cure what it says; PLUGINS.md has the messages, docs/plugin-protocol.md what a start is", "%v", err)
+		return broke("fix the startup error; plugins must implement docs/plugin-protocol.md, and docs/troubleshooting.md lists common errors", "%v", err)
 	}
 	r.open = append(r.open, s.close)
 	if _, stdout := s.output(); len(stdout) > 0 {
-		return broke("print to stderr, or log: stdout is for the handshake", "it printed %.100q to stdout", stdout[0])
+		return broke("log to stderr; stdout is reserved for the handshake", "the plugin printed %.100q to stdout", stdout[0])
 	}
 	return nil
 }
 
-const describeDo = "Describe has to be the same for one build: take nothing into it that varies, such as times, hosts or the environment"
+const describeDo = "return the same description every time; do not include timestamps, hostnames or environment values"
 
 func checkDescribe(ctx context.Context, r *run) error {
 	first, err := r.start(ctx)
@@ -47,19 +47,19 @@ func checkDescribe(ctx context.Context, r *run) error {
 	same := func(s *session, host, what string) error {
 		again, err := pluginv1.NewLifecycleClient(s.conn).Describe(ctx, &pluginv1.DescribeRequest{HostVersion: host})
 		if err != nil {
-			return broke("Describe has to answer at any time", "%s: %v", what, err)
+			return broke("respond to Describe at any time", "%s: %v", what, err)
 		}
 		if !proto.Equal(again, first.said) {
-			return broke(describeDo, "%s it says %s, and before %s", what, oneLine(again), oneLine(first.said))
+			return broke(describeDo, "%s Describe returned %s, previously %s", what, oneLine(again), oneLine(first.said))
 		}
 		return nil
 	}
 	if !proto.Equal(second.said, first.said) {
-		return broke(describeDo, "started again it says %s, and before %s", oneLine(second.said), oneLine(first.said))
+		return broke(describeDo, "after a restart, Describe returned %s, previously %s", oneLine(second.said), oneLine(first.said))
 	}
 	errs := make(chan error, 16)
 	for i := range cap(errs) {
-		go func() { errs <- same(first, fmt.Sprintf("9.%d.0", i), "asked by another host, with others at once,") }()
+		go func() { errs <- same(first, fmt.Sprintf("9.%d.0", i), "on concurrent calls from another host,") }()
 	}
 	for range cap(errs) {
 		err = errors.Join(err, <-errs)
@@ -67,7 +67,7 @@ func checkDescribe(ctx context.Context, r *run) error {
 	if err != nil {
 		return firstOf(err)
 	}
-	if err := same(first, "", "asked again"); err != nil {
+	if err := same(first, "", "on a repeated call,"); err != nil {
 		return err
 	}
 	return describeFlag(ctx, r, first.said)
@@ -75,7 +75,7 @@ func checkDescribe(ctx context.Context, r *run) error {
 
 // describeFlag compares with what the file says when it is run by hand.
 func describeFlag(ctx context.Context, r *run, said *pluginv1.DescribeReply) error {
-	const do = "with --describe as its argument, and no cookie in its environment, it has to print DescribeReply as JSON to stdout, and end with 0 within 2 s"
+	const do = "when run with --describe and no cookie in the environment, print DescribeReply as JSON to stdout and exit with 0 within 2 s"
 	if r.target.local != nil || r.target.part {
 		return nil
 	}
@@ -92,16 +92,16 @@ func describeFlag(ctx context.Context, r *run, said *pluginv1.DescribeReply) err
 	}, 512<<10)
 	switch {
 	case err != nil:
-		return broke(do, "run with --describe: %v", err)
+		return broke(do, "--describe failed: %v", err)
 	case out.Exit.Code != 0:
-		return broke(do, "run with --describe it ended with %s; it said: %.200q", out.Exit, out.LastLine)
+		return broke(do, "--describe exited with %s; last output: %.200q", out.Exit, out.LastLine)
 	}
 	printed := new(pluginv1.DescribeReply)
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(bytes.TrimSpace(out.Stdout), printed); err != nil {
-		return broke(do, "what it prints with --describe is no description: %v", err)
+		return broke(do, "--describe output is not a valid description: %v", err)
 	}
 	if !proto.Equal(printed, said) {
-		return broke("print with --describe what Describe answers", "with --describe it says %s, and asked %s", oneLine(printed), oneLine(said))
+		return broke("make --describe print the same description that Describe returns", "--describe printed %s, but Describe returned %s", oneLine(printed), oneLine(said))
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func checkConfigure(ctx context.Context, r *run) error {
 	if err != nil {
 		return err
 	}
-	const do = "the same instance with the same configuration changes nothing: accept it again, and guard what Configure changes with a lock"
+	const do = "make Configure idempotent and protect the state it changes with a lock"
 	if err := c.configure(ctx, instance, c.config, true); err != nil {
 		return refusedConfig(err)
 	}
@@ -132,11 +132,11 @@ func checkConfigure(ctx context.Context, r *run) error {
 		err = errors.Join(err, <-errs)
 	}
 	if err != nil {
-		return broke(do, "of 64 calls of Configure at once, with 8 instances, not all went well: %v", firstOf(err))
+		return broke(do, "some of 64 concurrent Configure calls for 8 instances failed: %v", firstOf(err))
 	}
 	for range 3 {
 		if err := c.configure(ctx, instance, c.config, false); err != nil {
-			return broke(do, "Configure once more: %v", err)
+			return broke(do, "repeated Configure: %v", err)
 		}
 	}
 	if err := c.alive(); err != nil {
@@ -146,7 +146,7 @@ func checkConfigure(ctx context.Context, r *run) error {
 }
 
 func checkUnknownField(ctx context.Context, r *run) error {
-	const do = "refuse fields that you do not know, with a violation: a name that is misspelt must not be silently ignored. A plugin without a configuration refuses every field"
+	const do = "return a violation for each unknown field so that typos are not ignored; a plugin without configuration must reject every field"
 	c, err := r.caller(ctx, talking)
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func checkUnknownField(ctx context.Context, r *run) error {
 		case err == nil:
 			return broke(do, "the configuration %s was accepted, validate_only %v", oneLine(config), only)
 		case !errors.As(err, &refused):
-			return broke("answer with violations, and keep errors for when Configure itself did not work", "%v", err)
+			return broke("report invalid configuration as violations; return an error only if Configure itself fails", "%v", err)
 		}
 	}
 	return nil
@@ -194,12 +194,12 @@ func checkDeadline(ctx context.Context, r *run) error {
 	drain, cancel := context.WithTimeout(ctx, patience+slack)
 	defer cancel()
 	_, err = pluginv1.NewLifecycleClient(c.conn).Drain(drain, &pluginv1.DrainRequest{Deadline: durationpb.New(patience)})
-	const do = "every wait of a call has to end with its context: pass ctx on, select on ctx.Done(), look at it in loops"
+	const do = "honor context cancellation: pass ctx to blocking calls, select on ctx.Done() and check it in loops"
 	if err != nil {
-		return broke(do, "%d calls ended for the caller, and Drain after them: %v", n, err)
+		return broke(do, "Drain failed after %d calls were canceled or timed out: %v", n, err)
 	}
 	if took := time.Since(began); took > patience/2 {
-		return broke(do, "%d calls ended for the caller, and went on in the plugin: Drain took %v", n, took.Round(time.Millisecond))
+		return broke(do, "%d canceled or timed-out calls kept running in the plugin: Drain took %v", n, took.Round(time.Millisecond))
 	}
 	return nil
 }
@@ -214,20 +214,20 @@ func checkConcurrency(ctx context.Context, r *run) error {
 		n = 200
 	}
 	atOnce := min(n, c.concurrency())
-	do := fmt.Sprintf("calls come at once, up to %d for this plugin: guard what they share, or ask for fewer with MaxConcurrency", c.concurrency())
+	do := fmt.Sprintf("this plugin receives up to %d concurrent calls; synchronize shared state or lower MaxConcurrency", c.concurrency())
 	ctx, cancel := context.WithTimeout(ctx, checkWait/2)
 	defer cancel()
 	if err := c.many(ctx, n, atOnce); err != nil {
-		return broke(do, "of %d calls, %d at once: %v", n, atOnce, err)
+		return broke(do, "%d calls at concurrency %d: %v", n, atOnce, err)
 	}
 	if err := c.alive(); err != nil {
-		return broke(do, "after %d calls, %d at once, %v", n, atOnce, err)
+		return broke(do, "after %d calls at concurrency %d, %v", n, atOnce, err)
 	}
 	return nil
 }
 
 func checkInputs(ctx context.Context, r *run) error {
-	const do = "answer it, or return an error: what is not there is nil or zero, numbers may be NaN, and messages have up to 16 MiB"
+	const do = "return a response or an error for any input: missing fields are nil or zero, numbers may be NaN, and messages can reach 16 MiB"
 	c, err := r.caller(ctx, talking)
 	if err != nil {
 		return err
@@ -249,7 +249,7 @@ func checkInputs(ctx context.Context, r *run) error {
 }
 
 func checkPanic(ctx context.Context, r *run) error {
-	const do = "a panic in one call must not end the process: the SDK recovers in the call's goroutine; recover in those that you start"
+	const do = "recover from panics in goroutines you start; the SDK recovers only in the call's own goroutine"
 	c, err := r.caller(ctx, talking)
 	if err != nil {
 		return err
@@ -273,7 +273,7 @@ func checkPanic(ctx context.Context, r *run) error {
 			if end := c.fate(); end != nil {
 				return broke(do, "%s: %v", in.what, end)
 			}
-			return broke(do, "%s: a good call beside it failed: %v", in.what, short(err))
+			return broke(do, "%s: a concurrent valid call failed: %v", in.what, short(err))
 		}
 	}
 	return nil
@@ -285,7 +285,7 @@ func checkDrain(ctx context.Context, r *run) error {
 		return err
 	}
 	if err := c.call(shortly(ctx)); status.Code(err) == codes.Unavailable {
-		return broke("do not refuse calls before Drain", "a call before Drain: %v", err)
+		return broke("do not reject calls before Drain", "a call before Drain: %v", err)
 	}
 	// Calls that last for seconds, where the plugin waits for others at all.
 	const n, lasts = 4, 3 * time.Second
@@ -302,7 +302,7 @@ func checkDrain(ctx context.Context, r *run) error {
 	drain, cancel := context.WithTimeout(ctx, 10*time.Second+slack)
 	defer cancel()
 	if _, err := client.Drain(drain, &pluginv1.DrainRequest{Deadline: durationpb.New(10 * time.Second)}); err != nil {
-		return broke("Drain waits for the calls in flight, at most for its deadline, and then answers", "Drain: %v", err)
+		return broke("return from Drain once in-flight calls finish or its deadline expires", "Drain: %v", err)
 	}
 	// A call that came too late for it is refused at once.
 	patience := time.NewTimer(lasts / 2)
@@ -311,20 +311,20 @@ func checkDrain(ctx context.Context, r *run) error {
 		select {
 		case <-ended:
 		case <-patience.C:
-			return broke("Drain waits for the calls in flight, at most for its deadline, and then answers", "Drain answered while %d calls were in flight", n-i)
+			return broke("return from Drain once in-flight calls finish or its deadline expires", "Drain returned while %d calls were in flight", n-i)
 		}
 	}
 	err = c.send(shortly(ctx), c.inputs()[0].req)
 	if status.Code(err) != codes.Unavailable {
-		return broke("after Drain refuse calls with UNAVAILABLE: the host then knows that it may ask elsewhere", "a call after Drain ends with %v", orNil(err))
+		return broke("reject calls with UNAVAILABLE after Drain so that the host can retry elsewhere", "a call after Drain returned %v", orNil(err))
 	}
 	again, cancel := context.WithTimeout(ctx, 5*time.Second+slack)
 	defer cancel()
 	if _, err := client.Drain(again, &pluginv1.DrainRequest{Deadline: durationpb.New(5 * time.Second)}); err != nil {
-		return broke("answer Drain again: it is done", "Drain once more: %v", err)
+		return broke("make Drain idempotent", "repeated Drain: %v", err)
 	}
 	if err := c.alive(); err != nil {
-		return broke("do not end after Drain: the host ends the process", "after Drain %v", err)
+		return broke("do not exit after Drain; the host stops the process", "after Drain %v", err)
 	}
 	return nil
 }
@@ -339,7 +339,7 @@ func shortly(ctx context.Context) context.Context {
 
 func orNil(err error) any {
 	if err == nil {
-		return "an answer"
+		return "a response"
 	}
 	return short(err)
 }

@@ -38,7 +38,7 @@ func checkPlan(ctx context.Context, r *run) error {
 		req := candidates(n, uint64(i+1))
 		want, err := compile(first, req)
 		if err != nil {
-			return broke("name only candidates and groups of the request, leave somebody a weight, and use what belongs to the algorithm: PLUGINS.md, What is asked of an answer",
+			return broke("use only the request's candidates and groups, keep at least one weight above zero, and set only the algorithm's own fields; see Response validation in docs/plugin-protocol.md",
 				"a plan for %d candidates: %v", n, short(err))
 		}
 		turned := proto.CloneOf(req)
@@ -50,13 +50,13 @@ func checkPlan(ctx context.Context, r *run) error {
 			by   *caller
 			req  *pluginv1.CompileRequest
 		}{
-			{"asked again", first, req}, {"asked of another process", second, req},
+			{"on a repeated call,", first, req}, {"in another process", second, req},
 			{"with the candidates in another order", first, turned},
 		} {
 			got, err := compile(try.by, try.req)
 			if err != nil || !proto.Equal(got.Plan, want.Plan) || got.RefreshAfter != want.RefreshAfter {
-				return broke("draw with the request's seed, sort before you choose, and remember nothing between calls: hosts that share a store must make the same plan",
-					"%d candidates, %s: %s (%v), and before %s", n, try.what, oneLine(got.Plan), err, oneLine(want.Plan))
+				return broke("make plans deterministic: use the request's seed, sort candidates and keep no state between calls; hosts that share a store must produce the same plan",
+					"%d candidates, %s: %s (%v), previously %s", n, try.what, oneLine(got.Plan), err, oneLine(want.Plan))
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func checkPlan(ctx context.Context, r *run) error {
 
 // checkNoLateSuccess checks what never answers, and what is not there.
 func checkNoLateSuccess(ctx context.Context, r *run) error {
-	const do = "when ctx ends, answer FAILURE with ERROR_CLASS_TIMEOUT, or return ctx's error; answer SUCCESS only for what you saw"
+	const do = "when ctx expires, return FAILURE with ERROR_CLASS_TIMEOUT or the context error; return SUCCESS only for an observed success"
 	c, err := r.caller(ctx, silent)
 	if err != nil {
 		return err
@@ -80,11 +80,11 @@ func checkNoLateSuccess(ctx context.Context, r *run) error {
 		var answer *plugins.AnswerError
 		switch {
 		case errors.As(err, &answer):
-			bad = broke(do, "an endpoint that never answers, within %v: %v", timeout, err)
+			bad = broke(do, "unresponsive endpoint, timeout %v: %v", timeout, err)
 		case o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS && took >= timeout:
-			bad = broke(do, "an endpoint that never answers is a SUCCESS after %v, when %v were over", took, timeout)
+			bad = broke(do, "an unresponsive endpoint was reported as SUCCESS after %v, past the %v timeout", took, timeout)
 		case took > timeout+probe.Slack || err != nil && broken(err):
-			bad = broke("answer within the timeout of the request and a second", "an endpoint that never answers, within %v: after %v %v", timeout, took, orNil(err))
+			bad = broke("respond within the request timeout plus one second", "unresponsive endpoint, timeout %v: after %v got %v", timeout, took, orNil(err))
 		default:
 			return nil
 		}
@@ -94,7 +94,7 @@ func checkNoLateSuccess(ctx context.Context, r *run) error {
 
 // checkNoDataNoPass asks when there is nothing to measure.
 func checkNoDataNoPass(ctx context.Context, r *run) error {
-	const do = "return nil, or VERDICT_MISSING, when nothing was measured: no requests, no server, no rows, NaN. A canary without traffic is not a good one"
+	const do = "return nil or VERDICT_MISSING when there is no data (no requests, server or rows, or NaN); a canary without traffic must not pass"
 	nothing := r.target.noData
 	if nothing == "" {
 		nothing = r.target.config
@@ -102,7 +102,7 @@ func checkNoDataNoPass(ctx context.Context, r *run) error {
 	for _, away := range []struct {
 		what  string
 		serve func() (*peer, error)
-	}{{"a server that is not there", absent}, {"a server that never answers", silent}} {
+	}{{"an unreachable server", absent}, {"an unresponsive server", silent}} {
 		p, err := away.serve()
 		if err != nil {
 			return err
@@ -119,7 +119,7 @@ func checkNoDataNoPass(ctx context.Context, r *run) error {
 		for what, change := range map[string]func(*pluginv1.EvaluateRequest){
 			"windows without requests": func(q *pluginv1.EvaluateRequest) { q.Canary, q.Stable = &pluginv1.Window{}, &pluginv1.Window{} },
 			"no windows":               func(q *pluginv1.EvaluateRequest) { q.Canary, q.Stable = nil, nil },
-			"no traffic of the canary": func(q *pluginv1.EvaluateRequest) { q.Canary = &pluginv1.Window{} },
+			"no canary traffic": func(q *pluginv1.EvaluateRequest) { q.Canary = &pluginv1.Window{} },
 		} {
 			req := c.query()
 			req.Query.TimeoutMs = 300

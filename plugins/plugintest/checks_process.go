@@ -13,12 +13,12 @@ import (
 const endWait = 5 * time.Second
 
 func checkSigterm(ctx context.Context, r *run) error {
-	return ends(ctx, r, "SIGTERM", "catch SIGTERM: finish what is in flight, end your children, exit within 5 s",
+	return ends(ctx, r, "SIGTERM", "handle SIGTERM: finish in-flight calls, stop child processes and exit within 5 s",
 		func(s *session) error { return syscall.Kill(s.process.PID(), syscall.SIGTERM) })
 }
 
 func checkLifeline(ctx context.Context, r *run) error {
-	return ends(ctx, r, "the end of the file DONA_PLUGIN_LIFELINE", "read the descriptor that DONA_PLUGIN_LIFELINE names until it ends: then the host is gone, and so must you and your children be within 5 s",
+	return ends(ctx, r, "EOF on DONA_PLUGIN_LIFELINE", "read the descriptor in DONA_PLUGIN_LIFELINE; EOF means the host has exited, so stop child processes and exit within 5 s",
 		func(s *session) error { s.process.CutLifeline(); return nil })
 }
 
@@ -38,20 +38,20 @@ func ends(ctx context.Context, r *run, what, do string, ask func(*session) error
 	select {
 	case <-c.process.Done():
 	case <-time.After(endWait + slack):
-		return broke(do, "it lives %v after %s", time.Since(began).Round(time.Second), what)
+		return broke(do, "the plugin is still running %v after %s", time.Since(began).Round(time.Second), what)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.strays) > 0 {
-		return broke(do, "after %s it ended and left %d processes of its own running", what, len(c.strays))
+		return broke(do, "after %s the plugin exited but left %d child processes running", what, len(c.strays))
 	}
 	return nil
 }
 
 func checkLogs(ctx context.Context, r *run) error {
-	const do = `log one JSON object a line to stderr, with the texts "@level" (trace, debug, info, warn, error), "@message" and "@timestamp"; plugin.Logger does, and so does hclog with JSONFormat`
+	const do = `log one JSON object per line to stderr, with the string fields "@level" (trace, debug, info, warn, error), "@message" and "@timestamp"; use plugin.Logger or hclog with JSONFormat`
 	c, err := r.caller(ctx, talking)
 	if err != nil {
 		return err
@@ -71,16 +71,16 @@ func checkLogs(ctx context.Context, r *run) error {
 	for _, line := range stderr {
 		var fields map[string]any
 		if err := json.Unmarshal([]byte(line), &fields); err != nil {
-			return broke(do, "stderr has the line %.120q", line)
+			return broke(do, "stderr line is not a JSON object: %.120q", line)
 		}
 		for _, key := range []string{"@level", "@message", "@timestamp"} {
 			if _, is := fields[key].(string); !is {
-				return broke(do, "stderr has a line whose %s is no text: %.120q", key, line)
+				return broke(do, "stderr line has no string field %s: %.120q", key, line)
 			}
 		}
 	}
 	if len(stdout) > 0 {
-		return broke("print to stderr, or log: what is on stdout after the handshake is nobody's", "it printed %.100q to stdout", stdout[0])
+		return broke("log to stderr; do not write to stdout after the handshake", "the plugin printed %.100q to stdout", stdout[0])
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func checkLeaks(ctx context.Context, r *run) error {
 	workers := min(16, c.concurrency())
 	batch := func(n int) (usage, error) {
 		if err := c.many(ctx, n, workers); err != nil {
-			return usage{}, broke("cure the calls first", "%v", err)
+			return usage{}, broke("fix the failing calls first", "%v", err)
 		}
 		return c.usage()
 	}
@@ -126,8 +126,8 @@ func checkLeaks(ctx context.Context, r *run) error {
 			return nil
 		}
 	}
-	return broke("what a call opens, starts or keeps has to go with it: close files and bodies, end goroutines with ctx, bound maps",
-		"after %d calls %s more than before the last %d", n+n, grown(), n/2)
+	return broke("release per-call resources: close files and response bodies, stop goroutines when ctx is done, and limit map sizes",
+		"after %d calls, usage grew by %s during the last %d", n+n, grown(), n/2)
 }
 
 // temporary makes a directory of its own.

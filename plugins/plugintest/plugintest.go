@@ -26,7 +26,7 @@ func (r *Report) Tell(t *testing.T) {
 		t.Run(x.Check, func(t *testing.T) {
 			switch x.Status {
 			case Failed:
-				t.Errorf("promise: %s\nseen: %s\ndo: %s", x.Promise, x.Problem, x.Do)
+				t.Errorf("expected: %s\ngot: %s\nfix: %s", x.Promise, x.Problem, x.Do)
 			case Skipped:
 				t.Skip(x.Problem)
 			}

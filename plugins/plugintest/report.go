@@ -80,7 +80,7 @@ func (r *Report) Lines() (lines []string) {
 		default:
 			lines = append(lines,
 				fmt.Sprintf("FAIL  %-16s %6.1fs  %s", x.Check, x.Took.Seconds(), x.Promise),
-				"        seen: "+x.Problem, "        do:   "+x.Do)
+				"        got: "+x.Problem, "        fix: "+x.Do)
 		}
 	}
 	who := r.Plugin
@@ -147,7 +147,7 @@ func (r *Report) JUnit() ([]byte, error) {
 		c := testcase{Class: suite.Name, Name: x.Check, Time: seconds(x.Took)}
 		switch x.Status {
 		case Failed:
-			c.Failure = &message{printable(x.Problem), printable("promise: " + x.Promise + "\ndo: " + x.Do)}
+			c.Failure = &message{printable(x.Problem), printable("expected: " + x.Promise + "\nfix: " + x.Do)}
 		case Skipped:
 			suite.Skipped++
 			c.Skipped = &message{Message: printable(x.Problem)}

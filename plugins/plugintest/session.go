@@ -72,7 +72,7 @@ func open(ctx context.Context, t Target) (*session, error) {
 	if err != nil {
 		s.close()
 		if words := s.lastWords(); words != "" {
-			err = fmt.Errorf("%w; it said: %s", err, words)
+			err = fmt.Errorf("%w; last output: %s", err, words)
 		}
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (s *session) begin(ctx context.Context) error {
 	defer cancel()
 	said, err := pluginv1.NewLifecycleClient(s.conn).Describe(describe, &pluginv1.DescribeRequest{HostVersion: plugin.SDKVersion})
 	if err != nil {
-		return fmt.Errorf("call of Describe within %v: %w", describeWait, err)
+		return fmt.Errorf("call to Describe (timeout %v): %w", describeWait, err)
 	}
 	if err := plugins.CheckDescription(said); err != nil {
 		return err
@@ -101,11 +101,11 @@ func (s *session) begin(ctx context.Context) error {
 	if err == nil {
 		var h *pluginv1.Health
 		if h, err = stream.Recv(); err == nil && h.GetState() != pluginv1.Health_STATE_HEALTHY && h.GetState() != pluginv1.Health_STATE_DEGRADED {
-			return fmt.Errorf("its first health is %s: %s", h.GetState(), h.GetReason())
+			return fmt.Errorf("first health report is %s: %s", h.GetState(), h.GetReason())
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("first health within %v: %w", healthWait, err)
+		return fmt.Errorf("first health report (timeout %v): %w", healthWait, err)
 	}
 	return nil
 }
@@ -202,13 +202,13 @@ func (s *session) spawn(ctx context.Context) error {
 		return refused
 	case s.process.Handshake() == nil:
 		if exit, ended := s.process.Exited(); ended && !exit.ByHost {
-			return fmt.Errorf("no handshake line on stdout: the process ended with %s", exit)
+			return fmt.Errorf("no handshake line on stdout: the process exited with %s", exit)
 		}
 		return fmt.Errorf("no handshake line on stdout within %v", handshakeWait)
 	case s.process.Handshake().Version > wire.ProtocolVersion:
-		return fmt.Errorf("plugin speaks plugin protocol %d, the host %d: upgrade the host", s.process.Handshake().Version, wire.ProtocolVersion)
+		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the host", s.process.Handshake().Version, wire.ProtocolVersion)
 	case s.process.Handshake().Version < wire.ProtocolVersion:
-		return fmt.Errorf("plugin speaks plugin protocol %d, the host %d: upgrade the plugin", s.process.Handshake().Version, wire.ProtocolVersion)
+		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the plugin", s.process.Handshake().Version, wire.ProtocolVersion)
 	}
 	return err
 }
@@ -263,9 +263,9 @@ func (s *session) alive() error {
 		return nil
 	}
 	if words := s.lastWords(); words != "" {
-		return fmt.Errorf("the process ended with %s; it said: %s", exit, words)
+		return fmt.Errorf("the process exited with %s; last output: %s", exit, words)
 	}
-	return fmt.Errorf("the process ended with %s", exit)
+	return fmt.Errorf("the process exited with %s", exit)
 }
 
 // fate is alive for when the connection broke: the death of the process is seen a
@@ -359,7 +359,7 @@ func (s *session) Capable(_ plugins.ID, capability string) bool {
 func (s *session) configure(ctx context.Context, instance string, config *structpb.Struct, only bool) error {
 	reply, err := pluginv1.NewLifecycleClient(s.conn).Configure(ctx, &pluginv1.ConfigureRequest{InstanceId: instance, Config: config, ValidateOnly: only})
 	if err != nil {
-		return fmt.Errorf("call of Configure: %w", err)
+		return fmt.Errorf("call to Configure: %w", err)
 	}
 	if len(reply.GetViolations()) == 0 {
 		return nil

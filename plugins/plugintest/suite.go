@@ -28,22 +28,22 @@ type check struct {
 // checks are all of them, in the order of the report. start comes first: without
 // it there are no others.
 var checks = []check{
-	{name: "start", promise: "it starts, describes itself and is healthy within the host's times, and prints nothing but its handshake", run: checkStart},
-	{name: "describe", promise: "it describes itself the same each time, with --describe too", run: checkDescribe},
-	{name: "configure", promise: "a good configuration is accepted, repeated and by many at once", run: checkConfigure},
-	{name: "unknown-field", promise: "a configuration with a field that it does not know is refused", run: checkUnknownField},
-	{name: "deadline", promise: "a call ends with its deadline, or when it is cancelled", run: checkDeadline},
-	{name: "concurrency", promise: "it answers as many calls at once as it says it takes", run: checkConcurrency},
-	{name: "inputs", promise: "it answers whatever it is asked, without a panic", run: checkInputs},
-	{name: "panic", promise: "a call that fails, however it does, ends no other", run: checkPanic},
-	{name: "drain", promise: "it finishes the calls in flight and refuses new ones", run: checkDrain},
-	{name: "sigterm", promise: "SIGTERM ends it within 5 s, and its children", process: true, run: checkSigterm},
-	{name: "lifeline", promise: "the end of its host ends it within 5 s, and its children", process: true, run: checkLifeline},
-	{name: "logs", promise: "each line on stderr is one of its log, in JSON", process: true, run: checkLogs},
-	{name: "leaks", promise: "10,000 calls later it has as many goroutines, files and bytes as before", alone: true, run: checkLeaks},
-	{name: "plan", promise: "its plans can be followed, and are the same for the same request", kind: plugins.KindStrategy, run: checkPlan},
-	{name: "no-late-success", promise: "a check that ran out of time is never a success", kind: plugins.KindProbe, run: checkNoLateSuccess},
-	{name: "no-data-no-pass", promise: "what was not measured never passes", kind: plugins.KindAnalysis, run: checkNoDataNoPass},
+	{name: "start", promise: "passes the startup checks in time and prints only the handshake to stdout", run: checkStart},
+	{name: "describe", promise: "returns the same description every time, including with --describe", run: checkDescribe},
+	{name: "configure", promise: "accepts a valid configuration repeatedly and concurrently", run: checkConfigure},
+	{name: "unknown-field", promise: "rejects a configuration with an unknown field", run: checkUnknownField},
+	{name: "deadline", promise: "stops a call when it times out or is canceled", run: checkDeadline},
+	{name: "concurrency", promise: "handles its declared number of concurrent calls", run: checkConcurrency},
+	{name: "inputs", promise: "handles unusual input without panicking", run: checkInputs},
+	{name: "panic", promise: "keeps a failing call from affecting other calls", run: checkPanic},
+	{name: "drain", promise: "finishes in-flight calls and rejects new ones when draining", run: checkDrain},
+	{name: "sigterm", promise: "exits with its child processes within 5 s of SIGTERM", process: true, run: checkSigterm},
+	{name: "lifeline", promise: "exits with its child processes within 5 s of the host exiting", process: true, run: checkLifeline},
+	{name: "logs", promise: "writes only JSON log lines to stderr", process: true, run: checkLogs},
+	{name: "leaks", promise: "leaks no goroutines, files or memory over 10,000 calls", alone: true, run: checkLeaks},
+	{name: "plan", promise: "returns valid, deterministic plans", kind: plugins.KindStrategy, run: checkPlan},
+	{name: "no-late-success", promise: "never reports success after the timeout", kind: plugins.KindProbe, run: checkNoLateSuccess},
+	{name: "no-data-no-pass", promise: "never passes without data", kind: plugins.KindAnalysis, run: checkNoDataNoPass},
 }
 
 // A Promise is what one check looks at.
@@ -83,7 +83,7 @@ type run struct {
 func (r *run) start(ctx context.Context) (*session, error) {
 	s, err := open(ctx, r.target)
 	if err != nil {
-		return nil, broke("look at why it does not start: run the check start alone, or the file with --describe", "it did not start this time: %v", err)
+		return nil, broke("see the result of the start check, or run the plugin with --describe", "the plugin failed to start for this check: %v", err)
 	}
 	r.open = append(r.open, s.close)
 	return s, nil
@@ -114,9 +114,9 @@ func (r *run) caller(ctx context.Context, serve func() (*peer, error)) (*caller,
 func refusedConfig(err error) error {
 	var refused *plugins.ConfigError
 	if errors.As(err, &refused) {
-		return broke("give the suite a configuration that the plugin takes: --config JSON, plugintest.Config", "%v", err)
+		return broke("supply a valid configuration with --config JSON or plugintest.Config", "%v", err)
 	}
-	return broke("Configure has to answer, with violations when it refuses", "%v", err)
+	return broke("respond to Configure, with violations if the configuration is invalid", "%v", err)
 }
 
 func (r *run) close() {
@@ -146,9 +146,9 @@ func Test(ctx context.Context, t Target) (*Report, error) {
 			switch {
 			case c.alone != alone || c.kind != "" && c.kind != kind:
 			case first.Status != Passed:
-				rest[i] = Result{Check: c.name, Promise: c.promise, Status: Skipped, Problem: "it does not start"}
+				rest[i] = Result{Check: c.name, Promise: c.promise, Status: Skipped, Problem: "the plugin does not start"}
 			case c.process && t.local != nil:
-				rest[i] = Result{Check: c.name, Promise: c.promise, Status: Skipped, Problem: "only a process can show it"}
+				rest[i] = Result{Check: c.name, Promise: c.promise, Status: Skipped, Problem: "requires a separate process"}
 			case alone:
 				rest[i] = perform(ctx, t, c)
 			default:
@@ -187,7 +187,7 @@ func perform(ctx context.Context, t Target, c check) Result {
 	case errors.As(err, &bad):
 		result.Status, result.Problem, result.Do = Failed, line.Of(bad.what, 2<<10), bad.do
 	default:
-		result.Status, result.Problem, result.Do = Failed, line.Of(err.Error(), 2<<10), "this is a failure around the plugin: try again, and look at the machine"
+		result.Status, result.Problem, result.Do = Failed, line.Of(err.Error(), 2<<10), "the test environment failed; check the machine and try again"
 	}
 	return result
 }

@@ -55,7 +55,7 @@ const onTheWay = Slack / 2
 func check(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Duration) (Observation, *fault) {
 	o := Observation{Result: r.GetResult(), ErrorClass: r.GetErrorClass(), Detail: r.GetDetail(), Status: r.GetStatus()}
 	if o.Result != success && o.Result != failure && o.Result != notConclusive {
-		return Observation{}, refuse(reasonResult, "result is %d: allowed are SUCCESS, FAILURE and INCONCLUSIVE", o.Result)
+		return Observation{}, refuse(reasonResult, "result is %d: must be SUCCESS, FAILURE or INCONCLUSIVE", o.Result)
 	}
 	var bad *fault
 	if o.Latency, bad = latency(req, r, took); bad != nil {
@@ -66,7 +66,7 @@ func check(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Duratio
 	}
 	switch {
 	case len(o.Detail) > MaxDetail:
-		return Observation{}, refuse(reasonDetail, "detail has %d bytes: allowed are at most %d", len(o.Detail), MaxDetail)
+		return Observation{}, refuse(reasonDetail, "detail has %d bytes: the limit is %d", len(o.Detail), MaxDetail)
 	case !line.Is(o.Detail):
 		return Observation{}, refuse(reasonDetail, "detail is not one line of printable text")
 	}
@@ -88,18 +88,18 @@ func latency(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Durat
 		if r.GetResult() == notConclusive {
 			return 0, nil
 		}
-		return 0, refuse(reasonLatency, "latency is absent: allowed are 0 to %v", timeout)
+		return 0, refuse(reasonLatency, "latency is missing: must be between 0 and %v", timeout)
 	}
 	measured := d.AsDuration()
 	switch {
 	case d.CheckValid() != nil || measured < 0 || measured > timeout+Slack:
-		return 0, refuse(reasonLatency, "latency is %s: allowed are 0 to %v, the timeout", durationText(d), timeout)
+		return 0, refuse(reasonLatency, "latency is %s: must be between 0 and the timeout of %v", durationText(d), timeout)
 	case r.GetResult() != success:
 		return measured, nil
 	case measured > timeout:
 		return 0, refuse(reasonLate, "success after %v: the timeout is %v", measured, timeout)
 	case took > timeout+onTheWay:
-		return 0, refuse(reasonLate, "success that came after %v: the timeout is %v", took.Round(time.Millisecond), timeout)
+		return 0, refuse(reasonLate, "success received after %v: the timeout is %v", took.Round(time.Millisecond), timeout)
 	}
 	return measured, nil
 }
@@ -109,11 +109,11 @@ func checkClass(r *pluginv1.CheckReply) *fault {
 	_, known := controlplanev1.ErrorClass_name[int32(class)]
 	switch {
 	case !known:
-		return refuse(reasonErrorClass, "error_class is %d: it is not one that exists", class)
+		return refuse(reasonErrorClass, "unknown error_class %d", class)
 	case r.GetResult() == success && class != unclassified:
-		return refuse(reasonErrorClass, "error_class is %s with a success: allowed is none", class)
+		return refuse(reasonErrorClass, "error_class is %s: must be unset on success", class)
 	case r.GetResult() == failure && class == unclassified:
-		return refuse(reasonErrorClass, "error_class is absent with a failure: say which")
+		return refuse(reasonErrorClass, "error_class is required on failure")
 	}
 	return nil
 }
@@ -124,16 +124,16 @@ func egressIP(req *pluginv1.CheckRequest, r *pluginv1.CheckReply) (netip.Addr, *
 	text := r.GetEgressIp()
 	if text == "" {
 		if req.GetLevel() == egress && r.GetResult() == success {
-			return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is absent with a success of an EGRESS check")
+			return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is required for a successful EGRESS check")
 		}
 		return netip.Addr{}, nil
 	}
 	if req.GetLevel() != egress {
-		return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is set: it belongs to EGRESS checks")
+		return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is valid only for EGRESS checks")
 	}
 	ip, err := netip.ParseAddr(text)
 	if err != nil || ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() {
-		return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is %.64q: allowed is the IP address of one machine, without a zone", text)
+		return netip.Addr{}, refuse(reasonEgressIP, "egress_ip is %.64q: must be a unicast IP address without a zone", text)
 	}
 	return ip.Unmap(), nil
 }
@@ -143,7 +143,7 @@ func egressIP(req *pluginv1.CheckRequest, r *pluginv1.CheckReply) (netip.Addr, *
 func checkStatus(req *pluginv1.CheckRequest, r *pluginv1.CheckReply) *fault {
 	status := r.GetStatus()
 	if status != 0 && !isStatus(status) {
-		return refuse(reasonStatus, "status is %d: allowed are 100 to 599, and 0 for none", status)
+		return refuse(reasonStatus, "status is %d: must be between 100 and 599, or 0 for none", status)
 	}
 	if r.GetResult() != success {
 		return nil
@@ -152,7 +152,7 @@ func checkStatus(req *pluginv1.CheckRequest, r *pluginv1.CheckReply) *fault {
 	asked := len(expect) > 0 || req.GetLevel() == targetLevel && req.GetProxy() != nil
 	switch {
 	case status == 0 && asked:
-		return refuse(reasonUnexpected, "success without a status: the request asks for one")
+		return refuse(reasonUnexpected, "success without a status: this check requires one")
 	case status == 0:
 		return nil
 	case len(expect) > 0 && !slices.Contains(expect, status), len(expect) == 0 && (status < 200 || status > 399):

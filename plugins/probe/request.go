@@ -16,30 +16,30 @@ func checkRequest(req *pluginv1.CheckRequest) error {
 	hasProxy, hasEndpoint := req.GetProxy() != nil, req.GetEndpointAddress() != ""
 	switch {
 	case hasProxy && hasEndpoint:
-		return refuse("endpoint_address", "is set and proxy too: allowed is exactly one of them")
+		return refuse("endpoint_address", "and proxy are both set: set exactly one of them")
 	case !hasProxy && !hasEndpoint:
-		return refuse("proxy", "and endpoint_address are both absent: set exactly one of them")
+		return refuse("proxy", "and endpoint_address are both missing: set exactly one of them")
 	case hasEndpoint && req.GetCredential() != nil:
-		return refuse("credential", "is set for an endpoint: it goes with a proxy only")
+		return refuse("credential", "is set for an endpoint: it applies only to proxies")
 	}
 	switch level := req.GetLevel(); {
 	case level != basic && level != egress && level != targetLevel:
-		return refuse("level", "is %s: allowed are BASIC, EGRESS and TARGET", level)
+		return refuse("level", "is %s: must be BASIC, EGRESS or TARGET", level)
 	case level == egress && hasEndpoint:
-		return refuse("level", "is EGRESS: an endpoint has no egress, allowed are BASIC and TARGET")
+		return refuse("level", "is EGRESS: must be BASIC or TARGET for an endpoint")
 	}
 	if d := req.GetTimeout(); d.CheckValid() != nil || d.AsDuration() < MinTimeout || d.AsDuration() > MaxTimeout {
-		return refuse("timeout", "is %s: allowed are %v to %v", durationText(d), MinTimeout, MaxTimeout)
+		return refuse("timeout", "is %s: must be between %v and %v", durationText(d), MinTimeout, MaxTimeout)
 	}
 	if wrong := checkURL(req); wrong != "" {
 		return refuse("url", "%s", wrong)
 	}
 	if n := len(req.GetExpectStatus()); n > MaxExpectStatus {
-		return refuse("expect_status", "has %d codes: allowed are at most %d", n, MaxExpectStatus)
+		return refuse("expect_status", "has %d codes: the limit is %d", n, MaxExpectStatus)
 	}
 	for i, code := range req.GetExpectStatus() {
 		if !isStatus(code) {
-			return refuse(fmt.Sprintf("expect_status[%d]", i), "is %d: allowed are 100 to 599", code)
+			return refuse(fmt.Sprintf("expect_status[%d]", i), "is %d: must be between 100 and 599", code)
 		}
 	}
 	return nil
@@ -50,18 +50,18 @@ func checkURL(req *pluginv1.CheckRequest) string {
 	text := req.GetUrl()
 	switch {
 	case text == "" && (req.GetLevel() == targetLevel || req.GetLevel() == egress) && req.GetProxy() != nil:
-		return "is empty: EGRESS and TARGET of a proxy need one"
+		return "is empty: required for EGRESS and TARGET checks of a proxy"
 	case text == "":
 		return ""
 	case len(text) > MaxURL:
-		return fmt.Sprintf("has %d bytes: allowed are at most %d", len(text), MaxURL)
+		return fmt.Sprintf("has %d bytes: the limit is %d", len(text), MaxURL)
 	}
 	u, err := url.Parse(text)
 	switch {
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
 		return "is not an http or https URL with a host" // it may hold a password, so it is not quoted
 	case u.User != nil:
-		return "has a user in it: allowed is an http or https URL without one"
+		return "must not contain user info"
 	}
 	return ""
 }

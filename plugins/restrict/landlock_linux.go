@@ -77,7 +77,7 @@ func (r Rules) landlock() error {
 	}
 	fd, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&attr)), sizeOf(abi), 0)
 	if errno != 0 {
-		return fmt.Errorf("make a Landlock ruleset: %w", errno)
+		return fmt.Errorf("create a Landlock ruleset: %w", errno)
 	}
 	defer func() { _ = unix.Close(int(fd)) }()
 	for _, g := range []struct {
@@ -90,12 +90,12 @@ func (r Rules) landlock() error {
 	} {
 		for _, path := range g.paths {
 			if err := allow(int(fd), path, g.access&known); err != nil && g.must {
-				return fmt.Errorf("allow %s by Landlock: %w", path, err)
+				return fmt.Errorf("add a Landlock rule for %s: %w", path, err)
 			}
 		}
 	}
 	if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, fd, 0, 0); errno != 0 {
-		return fmt.Errorf("restrict by Landlock: %w", errno)
+		return fmt.Errorf("apply the Landlock ruleset: %w", errno)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (r Rules) Args(argv []string) []string {
 // Main is the process: it never returns.
 func Main() {
 	err := become(os.Args[2:], os.Environ())
-	fmt.Fprintf(os.Stderr, "the plugin cannot be started restricted: %v\n", err)
+	fmt.Fprintf(os.Stderr, "cannot apply plugin restrictions: %v\n", err)
 	for _, passing := range []error{syscall.ENOMEM, syscall.EAGAIN, syscall.ETXTBSY} {
 		if errors.Is(err, passing) {
 			os.Exit(1)
@@ -70,7 +70,7 @@ func Main() {
 func become(args, env []string) error {
 	var r Rules
 	if len(args) < 2 {
-		return fmt.Errorf("%s is for the host itself", Arg)
+		return fmt.Errorf("%s is an internal argument of the host", Arg)
 	}
 	if err := json.Unmarshal([]byte(args[0]), &r); err != nil {
 		return fmt.Errorf("the rules are not JSON: %w", err)

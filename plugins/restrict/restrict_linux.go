@@ -24,12 +24,12 @@ func (r Rules) become(argv, env []string) error {
 	if r.Image != 0 {
 		// The path of the image leads to the descriptor that it has in the host.
 		if err := unix.Dup3(ImageFD, r.Image, unix.O_CLOEXEC); err != nil {
-			return fmt.Errorf("take the image over: %w", err)
+			return fmt.Errorf("inherit the executable image: %w", err)
 		}
 		_ = unix.Close(ImageFD)
 	}
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("give up new privileges: %w", err)
+		return fmt.Errorf("set no_new_privs: %w", err)
 	}
 	if err := r.limit(); err != nil {
 		return err
@@ -40,10 +40,10 @@ func (r Rules) become(argv, env []string) error {
 	// The kernel forgets the death signal when another thread than the first
 	// executes. A host that has died by now would not send it any more.
 	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
-		return fmt.Errorf("set the death signal: %w", err)
+		return fmt.Errorf("set the parent-death signal: %w", err)
 	}
 	if os.Getppid() != r.Parent {
-		return errors.New("the host is gone")
+		return errors.New("the host has exited")
 	}
 	err := syscall.Exec(r.Path, argv, env)
 	for range busyTries { // see package image

@@ -17,7 +17,7 @@ func (r Rules) become(argv, env []string) error {
 		return fmt.Errorf("limit core files: %w", err)
 	}
 	if os.Getppid() != r.Parent {
-		return fmt.Errorf("the host is gone")
+		return fmt.Errorf("the host has exited")
 	}
 	if err := syscall.Exec(r.Path, argv, env); err != nil {
 		return fmt.Errorf("run %s: %w", r.Path, err)

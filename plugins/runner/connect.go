@@ -52,7 +52,7 @@ type Connection struct {
 
 // GRPCServer implements goplugin.GRPCPlugin.
 func (Connection) GRPCServer(*goplugin.GRPCBroker, *grpc.Server) error {
-	return errors.New("this side calls")
+	return errors.New("the host cannot serve plugin RPCs")
 }
 
 // GRPCClient implements goplugin.GRPCPlugin.

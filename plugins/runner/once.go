@@ -48,7 +48,7 @@ func Output(ctx context.Context, config Config, most int) (Outcome, error) {
 	_ = p.Kill(kill)
 	text := out.bytes()
 	if len(text) > most {
-		err = fmt.Errorf("it writes more than %d bytes to stdout", most)
+		err = fmt.Errorf("more than %d bytes written to stdout", most)
 	}
 	return Outcome{Stdout: text, LastLine: last.get(), Exit: p.Exit()}, err
 }

@@ -405,7 +405,7 @@ func (p *Process) Diagnose(context.Context) string { return "" }
 // PluginToHost accepts unix sockets inside the plugin's own directory only.
 func (p *Process) PluginToHost(network, address string) (string, string, error) {
 	if network != "unix" {
-		return "", "", fmt.Errorf("plugin %s listens on %s: allowed is a unix socket", p.config.Name, network)
+		return "", "", fmt.Errorf("plugin %s listens on %s: must be a unix socket", p.config.Name, network)
 	}
 	if dir := filepath.Dir(filepath.Clean(address)); dir != filepath.Clean(p.config.SocketDir) {
 		return "", "", fmt.Errorf("plugin %s listens outside of its directory", p.config.Name)

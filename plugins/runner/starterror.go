@@ -63,16 +63,16 @@ func (e *StartError) why() string {
 	_, missing := os.Stat(e.Path)
 	switch {
 	case e.Gone != "":
-		return fmt.Sprintf("%s: the folder %s that it was to run in is not there; the host removes it when it stops", text, e.Gone)
+		return fmt.Sprintf("%s: working directory %s does not exist; the host removes it on shutdown", text, e.Gone)
 	case errors.Is(e.Err, syscall.ENOEXEC):
-		return fmt.Sprintf("%s: it is neither a program for %s/%s nor a script that begins with #!", text, runtime.GOOS, runtime.GOARCH)
+		return fmt.Sprintf("%s: not a %s/%s executable or a script starting with #!", text, runtime.GOOS, runtime.GOARCH)
 	case errors.Is(e.Err, syscall.ENOENT) && missing == nil:
 		if interpreter := e.interpreter(); interpreter != "" {
-			return fmt.Sprintf("%s: its interpreter %q is not there", text, interpreter)
+			return fmt.Sprintf("%s: interpreter %q not found", text, interpreter)
 		}
-		return text + ": the loader or interpreter it needs is not there"
+		return text + ": loader or interpreter not found"
 	case errors.Is(e.Err, syscall.EACCES):
-		return text + ": it must be an executable file, on a file system that allows to run files"
+		return text + ": the file must be executable and its file system must not be mounted noexec"
 	}
 	return text
 }

@@ -49,10 +49,10 @@ var executed = map[donav1.Algorithm]struct{ choices, tiers, hash bool }{
 func check(plugin string, req *pluginv1.CompileRequest, reply *pluginv1.CompileReply) (Result, *fault) {
 	p := reply.GetPlan()
 	if p == nil {
-		return Result{}, refuse(reasonEmpty, "there is no plan")
+		return Result{}, refuse(reasonEmpty, "the response contains no plan")
 	}
 	if s := p.GetStrategy(); s != "" && s != plugin {
-		return Result{}, refuse(reasonStrategy, "the plan says it is of another strategy")
+		return Result{}, refuse(reasonStrategy, "the plan names a different strategy")
 	}
 	if bad := checkAlgorithm(p); bad != nil {
 		return Result{}, bad
@@ -91,17 +91,17 @@ func checkAlgorithm(p *donav1.Plan) *fault {
 	has, known := executed[a]
 	switch {
 	case !known:
-		return refuse(reasonAlgorithm, "algorithm is %s (%d): clients of this version execute those from ROUND_ROBIN (1) to PEAK_EWMA (6)", a, a)
+		return refuse(reasonAlgorithm, "algorithm is %s (%d): clients of this version support ROUND_ROBIN (1) to PEAK_EWMA (6)", a, a)
 	case len(p.GetGroupTiers()) > 0 && !has.tiers:
-		return refuse(reasonField, "group_tiers belongs to TIERED")
+		return refuse(reasonField, "group_tiers is valid only for TIERED")
 	case p.GetHash() != nil && !has.hash:
-		return refuse(reasonField, "hash belongs to CONSISTENT_HASH")
+		return refuse(reasonField, "hash is valid only for CONSISTENT_HASH")
 	case p.GetMaxLoadPercent() != 0 && !has.hash:
-		return refuse(reasonField, "max_load_percent belongs to CONSISTENT_HASH")
+		return refuse(reasonField, "max_load_percent is valid only for CONSISTENT_HASH")
 	case p.GetChoices() != 0 && !has.choices:
-		return refuse(reasonField, "choices belongs to LEAST_CONNECTIONS and PEAK_EWMA")
+		return refuse(reasonField, "choices is valid only for LEAST_CONNECTIONS and PEAK_EWMA")
 	case p.GetChoices() > MaxChoices:
-		return refuse(reasonChoices, "choices is %d: allowed are 0 (2) to %d", p.GetChoices(), MaxChoices)
+		return refuse(reasonChoices, "choices is %d: must be at most %d (0 selects the default, 2)", p.GetChoices(), MaxChoices)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func checkHash(scope string, p *donav1.Plan) (*donav1.HashPolicy, *fault) {
 		return nil, nil
 	}
 	if m := p.GetMaxLoadPercent(); m != 0 && (m < MinLoadPercent || m > MaxLoadPercent) {
-		return nil, refuse(reasonMaxLoad, "max_load_percent is %d: allowed are 0 (125) and %d to %d", m, MinLoadPercent, MaxLoadPercent)
+		return nil, refuse(reasonMaxLoad, "max_load_percent is %d: must be between %d and %d (0 selects the default, 125)", m, MinLoadPercent, MaxLoadPercent)
 	}
 	source, name := p.GetHash().GetSource(), p.GetHash().GetName()
 	named := false
@@ -121,15 +121,15 @@ func checkHash(scope string, p *donav1.Plan) (*donav1.HashPolicy, *fault) {
 		named = true
 	case donav1.HashPolicy_SOURCE_UNIT, donav1.HashPolicy_SOURCE_CLIENT_IP, donav1.HashPolicy_SOURCE_CLIENT_ID, donav1.HashPolicy_SOURCE_TARGET_HOST:
 	default:
-		return nil, refuse(reasonHash, "hash.source is %s (%d): allowed are UNIT (1) to TARGET_HOST (6)", source, source)
+		return nil, refuse(reasonHash, "hash.source is %s (%d): must be between UNIT (1) and TARGET_HOST (6)", source, source)
 	}
 	switch {
 	case strings.HasPrefix(scope, "service/") && source != donav1.HashPolicy_SOURCE_UNIT && source != donav1.HashPolicy_SOURCE_ATTRIBUTE:
-		return nil, refuse(reasonHash, "hash.source is %s: clients of a service know UNIT and ATTRIBUTE; the others are for routings", source)
+		return nil, refuse(reasonHash, "hash.source is %s: services support only UNIT and ATTRIBUTE; other sources are for egress routings", source)
 	case named && (name == "" || len(name) > MaxHashName):
-		return nil, refuse(reasonHash, "hash.name has %d bytes: %s takes 1 to %d", len(name), source, MaxHashName)
+		return nil, refuse(reasonHash, "hash.name has %d bytes: %s requires 1 to %d", len(name), source, MaxHashName)
 	case !named && name != "":
-		return nil, refuse(reasonHash, "hash.name is set: %s takes none", source)
+		return nil, refuse(reasonHash, "hash.name must be empty for %s", source)
 	}
 	return &donav1.HashPolicy{Source: source, Name: name}, nil
 }
@@ -147,15 +147,15 @@ func checkWeights(req *pluginv1.CompileRequest, p *donav1.Plan) *fault {
 		}
 		named++
 		if w > MaxWeight {
-			return refuse(reasonTooLarge, "weight of candidate %.64q is %d: allowed are 0 to %d", c.GetId(), w, MaxWeight)
+			return refuse(reasonTooLarge, "weight of candidate %.64q is %d: must be between 0 and %d", c.GetId(), w, MaxWeight)
 		}
 		sum += uint64(w)
 	}
 	if named != len(weights) {
-		return refuse(reasonUnknownID, "%d of %d weights are for ids that are no candidates", len(weights)-named, len(weights))
+		return refuse(reasonUnknownID, "%d of %d weights refer to unknown candidate IDs", len(weights)-named, len(weights))
 	}
 	if sum == 0 && len(req.GetCandidates()) > 0 {
-		return refuse(reasonAllZero, "every one of %d candidates has weight 0", len(req.GetCandidates()))
+		return refuse(reasonAllZero, "all %d candidates have weight 0", len(req.GetCandidates()))
 	}
 	return nil
 }
@@ -178,7 +178,7 @@ func checkGroups(req *pluginv1.CompileRequest, p *donav1.Plan) *fault {
 	}
 	for group := range tiers {
 		if _, known := left[group]; !known {
-			return refuse(reasonUnknownGroup, "a tier is for a group without candidates")
+			return refuse(reasonUnknownGroup, "a tier refers to a group without candidates")
 		}
 	}
 	if len(shares) == 0 {
@@ -189,15 +189,15 @@ func checkGroups(req *pluginv1.CompileRequest, p *donav1.Plan) *fault {
 		weight, known := left[group]
 		switch {
 		case !known:
-			return refuse(reasonUnknownGroup, "a share is for a group without candidates")
+			return refuse(reasonUnknownGroup, "a share refers to a group without candidates")
 		case share > MaxWeight:
-			return refuse(reasonTooLarge, "share of a group is %d: allowed are 0 to %d", share, MaxWeight)
+			return refuse(reasonTooLarge, "share of a group is %d: must be between 0 and %d", share, MaxWeight)
 		case weight > 0:
 			sum += uint64(share)
 		}
 	}
 	if sum == 0 {
-		return refuse(reasonAllZero, "no group with a share has a candidate with a weight")
+		return refuse(reasonAllZero, "no group with a nonzero share has a candidate with a nonzero weight")
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func checkRefresh(reply *pluginv1.CompileReply) (time.Duration, *fault) {
 		return 0, nil
 	}
 	if err := r.CheckValid(); err != nil || r.AsDuration() < 0 {
-		return 0, refuse(reasonRefresh, "refresh_after is not a duration from 0 up")
+		return 0, refuse(reasonRefresh, "refresh_after must be a non-negative duration")
 	}
 	d := r.AsDuration()
 	if d == 0 {

@@ -118,7 +118,7 @@ func (c *Client) keep() {
 		if closed {
 			return
 		}
-		c.logger.Warn("watchdog ended, starting another", "error", err)
+		c.logger.Warn("watchdog exited; restarting it", "error", err)
 		for {
 			select {
 			case <-c.stop:

@@ -61,7 +61,7 @@ func serveAttached(p *Plugin, config *configurer, out io.Writer) int {
 	})
 	select {
 	case at := <-listening:
-		_, _ = fmt.Fprintf(out, "this is the %s plugin %s, for a host that attaches:\n\n  dona-host --dev --attach %s/%s=%s\n\n",
+		_, _ = fmt.Fprintf(out, "%s plugin %s is waiting for a host. Attach one with:\n\n  dona-host --dev --attach %s/%s=%s\n\n",
 			kindWord(p.kind), p.name, kindWord(p.kind), p.name, at.Addr.String())
 	case <-served:
 		return 1 // go-plugin has said why

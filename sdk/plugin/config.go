@@ -50,7 +50,7 @@ func newConfigurer(impl any) (*configurer, error) {
 	if m := reflect.ValueOf(impl).MethodByName("Configure"); m.IsValid() {
 		t := m.Type()
 		if t.NumIn() != 2 || t.In(0) != contextType || t.NumOut() != 1 || t.Out(0) != errorType {
-			return nil, fmt.Errorf("%T has Configure with signature %s: allowed is Configure(context.Context, T) error with T a struct or a pointer to one", impl, t)
+			return nil, fmt.Errorf("%T has Configure with signature %s: must be Configure(context.Context, T) error with T a struct or a pointer to one", impl, t)
 		}
 		c.method, c.typ = m, t.In(1)
 		if c.typ.Kind() == reflect.Pointer {

@@ -22,7 +22,7 @@ func stdoutToStderr() error {
 	}
 	if err := dupOver(2, 1); err != nil {
 		_ = unix.Close(real)
-		return fmt.Errorf("point stdout at stderr: %w", err)
+		return fmt.Errorf("redirect stdout to stderr: %w", err)
 	}
 	os.Stdout = os.NewFile(uintptr(real), "handshake")
 	return nil
@@ -37,7 +37,7 @@ func openLifeline() (*os.File, error) {
 	}
 	fd, err := strconv.Atoi(text)
 	if err != nil || fd < 3 {
-		return nil, fmt.Errorf("%s is %q: allowed is a descriptor from 3 up", wire.LifelineEnv, text)
+		return nil, fmt.Errorf("%s is %q: must be a file descriptor of 3 or higher", wire.LifelineEnv, text)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFIFO {

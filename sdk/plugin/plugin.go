@@ -162,11 +162,11 @@ var (
 func (p *Plugin) check() error {
 	switch {
 	case !nameGrammar.MatchString(p.name):
-		return fmt.Errorf("plugin name %q: allowed are 1 to 63 of a-z, 0-9 and -, beginning with a letter or digit", p.name)
+		return fmt.Errorf("plugin name %q: must be 1 to 63 characters from a-z, 0-9 and -, starting with a letter or digit", p.name)
 	case len(p.version) > 64 || !versionGrammar.MatchString(p.version):
-		return fmt.Errorf("version %q of plugin %s: allowed is a semantic version such as 1.2.3", p.version, p.name)
+		return fmt.Errorf("version %q of plugin %s: must be a semantic version such as 1.2.3", p.version, p.name)
 	case len(p.summary) > 256:
-		return fmt.Errorf("summary of plugin %s has %d bytes: allowed are at most 256", p.name, len(p.summary))
+		return fmt.Errorf("summary of plugin %s has %d bytes: the limit is 256", p.name, len(p.summary))
 	}
 	return nil
 }

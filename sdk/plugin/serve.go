@@ -62,7 +62,7 @@ func serve(p *Plugin, args []string) int {
 		return serveAttached(p, config, os.Stdout)
 	}
 	if os.Getenv(wire.CookieKey) != wire.CookieValue {
-		fmt.Fprintf(os.Stderr, "this is the %s plugin %s of Dodona: the host starts it. Run it with --describe to see what it is.\n", kindWord(p.kind), p.name)
+		fmt.Fprintf(os.Stderr, "This is the Dodona %s plugin %s. It is started by the host. Run it with --describe for details.\n", kindWord(p.kind), p.name)
 		return 2
 	}
 
@@ -77,7 +77,7 @@ func serve(p *Plugin, args []string) int {
 	// must fail, not kill.
 	swallow(syscall.SIGPIPE)
 	if err := stdoutToStderr(); err != nil {
-		logger.Warn("stdout stays connected to the host", "error", err)
+		logger.Warn("cannot redirect stdout to stderr", "error", err)
 	}
 
 	guard := newGuard(logger, config)
@@ -158,7 +158,7 @@ func (s *services) GRPCServer(_ *goplugin.GRPCBroker, server *grpc.Server) error
 }
 
 func (s *services) GRPCClient(context.Context, *goplugin.GRPCBroker, *grpc.ClientConn) (any, error) {
-	return nil, fmt.Errorf("this side serves")
+	return nil, fmt.Errorf("a plugin cannot act as a plugin client")
 }
 
 // ending is the way out when it is not the host that asks for it.
@@ -183,7 +183,7 @@ func (e *ending) watchLifeline(logger hclog.Logger) <-chan struct{} {
 	lost := make(chan struct{})
 	line, err := openLifeline()
 	if err != nil {
-		logger.Warn("cannot see whether the host lives", "error", err)
+		logger.Warn("cannot monitor the host process", "error", err)
 		return lost
 	}
 	if line == nil {
@@ -203,7 +203,7 @@ func (e *ending) watchTerm(logger hclog.Logger) {
 	signal.Notify(term, syscall.SIGTERM)
 	go func() {
 		<-term
-		logger.Debug("asked to end by a signal")
+		logger.Debug("received a shutdown signal")
 		select {
 		case <-e.life.drained: // the host is at it; it also ends us
 		case <-time.After(serveOnAfterTerm):

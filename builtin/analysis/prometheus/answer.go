@@ -45,7 +45,7 @@ func (s *sample) UnmarshalJSON(data []byte) error {
 	// out of range is no +Inf: nobody measured that.
 	v, err := strconv.ParseFloat(text, 64)
 	if err != nil || strings.ContainsAny(text, "xX_") || math.IsInf(v, 0) && text != "+Inf" && text != "-Inf" {
-		return fmt.Errorf("a value is %.32q, not a number", text)
+		return fmt.Errorf("value %.32q is not a number", text)
 	}
 	s.value = v
 	return nil
@@ -84,7 +84,7 @@ func strict(raw []byte) error {
 			in := open[len(open)-1]
 			folded := strings.ToLower(name)
 			if !in.labels && (in.keys[folded] || known[folded] != "" && known[folded] != name) {
-				return fmt.Errorf("bad body: the key %.32q is there twice or in another case", name)
+				return fmt.Errorf("bad body: key %.32q is duplicated or has the wrong case", name)
 			}
 			in.keys[folded] = true
 			key = false
@@ -104,7 +104,7 @@ func read(raw []byte, allowPartial bool) (float64, error) {
 	var a answer
 	d := json.NewDecoder(bytes.NewReader(raw))
 	if err := d.Decode(&a); err != nil {
-		return 0, errors.New("bad body: not the JSON of a query's answer")
+		return 0, errors.New("bad body: not a Prometheus query response")
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return 0, errors.New("bad body: more than one JSON value")
@@ -114,9 +114,9 @@ func read(raw []byte, allowPartial bool) (float64, error) {
 	}
 	switch {
 	case a.Status == "error" && a.Error == "":
-		return 0, errors.New("bad body: the server says error and not which")
+		return 0, errors.New("bad body: the server reported an error without details")
 	case a.Status == "error":
-		return 0, fmt.Errorf("bad body: the server says %s: %s", a.ErrorType, a.Error)
+		return 0, fmt.Errorf("bad body: the server reported %s: %s", a.ErrorType, a.Error)
 	case a.Status != "success":
 		return 0, fmt.Errorf("bad body: status is %.32q", a.Status)
 	case len(a.Warnings) > 0 && !allowPartial:
@@ -132,9 +132,9 @@ func read(raw []byte, allowPartial bool) (float64, error) {
 	case "vector":
 		return readVector(a.Data.Result)
 	case "string", "matrix":
-		return 0, fmt.Errorf("type: the answer is a %s, not a number", a.Data.ResultType)
+		return 0, fmt.Errorf("type: the result is a %s, not a number", a.Data.ResultType)
 	}
-	return 0, fmt.Errorf("type: the answer is a %.32q, not a number", a.Data.ResultType)
+	return 0, fmt.Errorf("type: the result is a %.32q, not a number", a.Data.ResultType)
 }
 
 func readVector(result json.RawMessage) (float64, error) {
@@ -147,13 +147,13 @@ func readVector(result json.RawMessage) (float64, error) {
 	}
 	switch {
 	case series == nil:
-		return 0, errors.New("bad body: the result is absent")
+		return 0, errors.New("bad body: the result is missing")
 	case len(series) == 0:
 		return 0, errNoSeries
 	case len(series) > 1:
 		return 0, fmt.Errorf("ambiguous %d: the query matched more than one series", len(series))
 	case series[0].Histogram != nil:
-		return 0, errors.New("type: the answer is a histogram, not a number")
+		return 0, errors.New("type: the result is a histogram, not a number")
 	case series[0].Value == nil:
 		return 0, errors.New("bad body: a series without a value")
 	}
@@ -162,7 +162,7 @@ func readVector(result json.RawMessage) (float64, error) {
 
 func unmarshal(data json.RawMessage, v any) error {
 	if len(data) == 0 {
-		return errors.New("bad body: the result is absent")
+		return errors.New("bad body: the result is missing")
 	}
 	if err := json.Unmarshal(data, v); err != nil {
 		return fmt.Errorf("bad body: %w", err)

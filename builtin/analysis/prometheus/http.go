@@ -22,12 +22,12 @@ func ask(ctx context.Context, base, query string) (raw []byte, err error) {
 	u.RawQuery = url.Values{"query": {query}}.Encode()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
-		return nil, errors.New("unreachable: prometheus_url cannot be asked")
+		return nil, errors.New("unreachable: cannot build a request from prometheus_url")
 	}
 	req.Header.Set("Accept", "application/json")
 	raw, status, err := fetch.Do(req)
 	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("unreachable: the server answered %d%s", status, said(raw))
+		err = fmt.Errorf("unreachable: the server returned %d%s", status, said(raw))
 	}
 	return raw, err
 }
@@ -35,7 +35,7 @@ func ask(ctx context.Context, base, query string) (raw []byte, err error) {
 // said is what a server's error answer says of itself, if it does.
 func said(raw []byte) string {
 	_, err := read(raw, true)
-	if text, ok := strings.CutPrefix(fmt.Sprint(err), "bad body: the server says "); ok {
+	if text, ok := strings.CutPrefix(fmt.Sprint(err), "bad body: the server reported "); ok {
 		return ": " + text
 	}
 	return ""

@@ -22,11 +22,11 @@ import (
 type Config struct {
 	// AllowPartial takes answers that come with warnings, such as those of a
 	// federation that did not reach everybody.
-	AllowPartial bool `json:"allow_partial,omitempty" jsonschema:"description=take answers that come with warnings"`
+	AllowPartial bool `json:"allow_partial,omitempty" jsonschema:"description=accept responses that contain warnings"`
 	// Numerator is an instant query; no series counts as 0.
-	Numerator string `json:"numerator,omitempty" jsonschema:"description=instant query of the upper half of a ratio; no series counts as 0"`
+	Numerator string `json:"numerator,omitempty" jsonschema:"description=instant query for the numerator of a ratio; an empty result counts as 0"`
 	// Denominator is an instant query; no series is MISSING.
-	Denominator string `json:"denominator,omitempty" jsonschema:"description=instant query of the lower half of a ratio; no series is MISSING"`
+	Denominator string `json:"denominator,omitempty" jsonschema:"description=instant query for the denominator of a ratio; an empty result is MISSING"`
 	// MinDenominator is what the denominator must reach for the quotient to mean
 	// anything; whatever it is, the denominator must be above 0.
 	MinDenominator float64 `json:"min_denominator,omitempty" jsonschema:"description=a denominator below this is MISSING,minimum=0"`
@@ -78,11 +78,11 @@ func parseConfig(s *structpb.Struct) (c Config, err error) {
 func (c Config) Check() error {
 	switch {
 	case (c.Numerator == "") != (c.Denominator == ""):
-		return errors.New("numerator and denominator go together: set both or none")
+		return errors.New("numerator and denominator must be set together")
 	case math.IsNaN(c.MinDenominator) || c.MinDenominator < 0:
 		return errors.New("min_denominator is negative")
 	case c.MinDenominator > 0 && c.Denominator == "":
-		return errors.New("min_denominator wants numerator and denominator: set all three, or not this one")
+		return errors.New("min_denominator requires numerator and denominator")
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func reply(v float64, err error, raw []byte) *pluginv1.EvaluateReply {
 		return missing("nan: the value is "+number(v), raw)
 	case math.IsInf(v, 1):
 		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Value: v, HasValue: true,
-			Detail: "the value is +Inf: above any bound", Evidence: fetch.Evidence(raw)}
+			Detail: "the value is +Inf, which exceeds any threshold", Evidence: fetch.Evidence(raw)}
 	}
 	return &pluginv1.EvaluateReply{Value: v, HasValue: true, Evidence: fetch.Evidence(raw)}
 }

@@ -45,7 +45,7 @@ func decode(raw []byte) (a answer, err error) {
 			return a, errors.New("bad body: not a JSON object")
 		}
 		if seen[key] {
-			return a, fmt.Errorf("bad body: the key %.32q is there twice", key)
+			return a, fmt.Errorf("bad body: duplicate key %.32q", key)
 		}
 		seen[key] = true
 		if err := a.set(d, key); err != nil {
@@ -53,14 +53,14 @@ func decode(raw []byte) (a answer, err error) {
 		}
 	}
 	if _, err := d.Token(); err != nil {
-		return a, errors.New("bad body: the JSON object has no end")
+		return a, errors.New("bad body: unterminated JSON object")
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return a, errors.New("bad body: more than one JSON value")
 	}
 	for _, key := range []string{"version", "rollout", "step"} {
 		if !seen[key] {
-			return a, fmt.Errorf("bad body: the key %s is not there", key)
+			return a, fmt.Errorf("bad body: missing key %s", key)
 		}
 	}
 	if !seen["verdict"] && !seen["value"] {
@@ -75,22 +75,22 @@ func (a *answer) set(d *json.Decoder, key string) error {
 	case "version":
 		v, err := value[uint32](d, key, "1")
 		if err == nil && v != version {
-			err = fmt.Errorf("bad body: version is %d: allowed is %d", v, version)
+			err = fmt.Errorf("bad body: unsupported version %d: must be %d", v, version)
 		}
 		return err
 	case "rollout":
-		v, err := value[string](d, key, "a text")
+		v, err := value[string](d, key, "a string")
 		a.rollout = v
 		return err
 	case "step":
-		v, err := value[uint32](d, key, "a whole number from 0 up")
+		v, err := value[uint32](d, key, "a non-negative integer")
 		a.step = v
 		return err
 	case "verdict":
 		const allowed = "pass, breach or missing"
 		v, err := value[string](d, key, allowed)
 		if a.verdict = verdicts[v]; err == nil && a.verdict == donav1.Verdict_VERDICT_UNSPECIFIED {
-			err = fmt.Errorf("bad body: verdict is %.32q: allowed is %s", v, allowed)
+			err = fmt.Errorf("bad body: verdict is %.32q: must be %s", v, allowed)
 		}
 		return err
 	case "value":
@@ -98,11 +98,11 @@ func (a *answer) set(d *json.Decoder, key string) error {
 		a.value, a.hasValue = v, err == nil
 		return err
 	case "detail":
-		v, err := value[string](d, key, "a text")
+		v, err := value[string](d, key, "a string")
 		a.detail = v
 		return err
 	}
-	return fmt.Errorf("bad body: the key %.32q is not known: allowed are version, rollout, step, verdict, value and detail", key)
+	return fmt.Errorf("bad body: unknown key %.32q: valid keys are version, rollout, step, verdict, value and detail", key)
 }
 
 // value reads a value that is there: null is none.
@@ -110,7 +110,7 @@ func value[T any](d *json.Decoder, key, allowed string) (T, error) {
 	var v *T
 	if err := d.Decode(&v); err != nil || v == nil {
 		var zero T
-		return zero, fmt.Errorf("bad body: %s is something else: allowed is %s", key, allowed)
+		return zero, fmt.Errorf("bad body: %s must be %s", key, allowed)
 	}
 	return *v, nil
 }

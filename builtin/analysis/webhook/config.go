@@ -35,10 +35,10 @@ var (
 // Config is what a query's config may hold.
 type Config struct {
 	// URL is asked by POST. It is shown to all who may see the rollout.
-	URL string `json:"url" jsonschema:"maxLength=2048,description=http:// or https:// URL that is asked by POST; without user info and query and fragment"`
+	URL string `json:"url" jsonschema:"maxLength=2048,description=http:// or https:// URL to POST to; must not contain user info or a query or fragment"`
 	// Headers are the names of headers, each with the environment variable of the
 	// plugin that holds its value.
-	Headers map[string]string `json:"headers,omitempty" jsonschema:"description=headers and for each the WEBHOOK_ environment variable of the plugin that holds its value"`
+	Headers map[string]string `json:"headers,omitempty" jsonschema:"description=map from header name to the WEBHOOK_ environment variable that contains its value"`
 }
 
 // Check says what is wrong with a configuration, with the environment as it is.
@@ -48,20 +48,20 @@ func (c Config) Check() error {
 	u, err := url.Parse(c.URL)
 	switch {
 	case len(c.URL) > maxURL:
-		return fmt.Errorf("url has %d bytes: allowed are at most %d", len(c.URL), maxURL)
+		return fmt.Errorf("url has %d bytes: the limit is %d", len(c.URL), maxURL)
 	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "":
 		return errors.New("url is not an http:// or https:// URL with a host")
 	case u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "":
-		return errors.New("url may have no user info, query or fragment: allowed are scheme, host, port and path; a secret belongs in a header")
+		return errors.New("url must not contain user info, a query or a fragment; send secrets in a header")
 	case len(c.Headers) > maxHeaders:
-		return fmt.Errorf("headers: at most %d are allowed, and it has %d", maxHeaders, len(c.Headers))
+		return fmt.Errorf("headers: at most %d are allowed, got %d", maxHeaders, len(c.Headers))
 	}
 	hosts := os.Getenv(hostsVariable)
 	if hosts != "" && !listed(u, hosts) {
-		return fmt.Errorf("url: %s does not list its host: add %.64q there, or ask another", hostsVariable, u.Host)
+		return fmt.Errorf("url: host is not listed in %s; add %.64q or use another host", hostsVariable, u.Host)
 	}
 	if hosts == "" && len(c.Headers) > 0 {
-		return fmt.Errorf("headers need %s to be set: they are sent only to hosts that the plugin's environment names", hostsVariable)
+		return fmt.Errorf("headers require %s in the plugin's environment; they are sent only to the hosts it lists", hostsVariable)
 	}
 	_, err = c.header()
 	return err
@@ -84,15 +84,15 @@ func (c Config) header() (http.Header, error) {
 		value := os.Getenv(from)
 		switch {
 		case !headerName.MatchString(name) || slices.Contains(ours, canonical):
-			return nil, fmt.Errorf("headers: the name %.64q is not allowed: names are of letters, digits and -, and none that the request itself decides", name)
+			return nil, fmt.Errorf("headers: the name %.64q is not allowed: use only letters, digits and -, and no reserved header names", name)
 		case h.Get(canonical) != "":
-			return nil, fmt.Errorf("headers: %s is there twice, in different cases", canonical)
+			return nil, fmt.Errorf("headers: duplicate header %s (names are case-insensitive)", canonical)
 		case !variable.MatchString(from) || from == hostsVariable:
-			return nil, fmt.Errorf("headers: only variables WEBHOOK_* are allowed, but not %s: %s is from %.64q", hostsVariable, canonical, from)
+			return nil, fmt.Errorf("headers: only WEBHOOK_* variables other than %s are allowed, but %s uses %.64q", hostsVariable, canonical, from)
 		case value == "":
-			return nil, fmt.Errorf("headers: %s is not set: %s needs it in the plugin's environment", from, canonical)
+			return nil, fmt.Errorf("headers: %s is not set in the plugin's environment (required by header %s)", from, canonical)
 		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' }):
-			return nil, fmt.Errorf("headers: %s is not printable ASCII: %s needs it to be", from, canonical)
+			return nil, fmt.Errorf("headers: %s is not printable ASCII (required by header %s)", from, canonical)
 		}
 		h.Set(canonical, value)
 	}

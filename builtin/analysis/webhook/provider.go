@@ -49,7 +49,7 @@ func Evaluate(ctx context.Context, config Config, req *pluginv1.EvaluateRequest)
 	}
 	// What is late, cached or meant for somebody else says nothing of this step.
 	if a.rollout != req.GetRolloutId() || a.step != req.GetStepIndex() {
-		return missing(fmt.Errorf("another step: the answer is for step %d of rollout %.32q, asked was for step %d of %q",
+		return missing(fmt.Errorf("another step: the response is for step %d of rollout %.32q, expected step %d of %q",
 			a.step, a.rollout, req.GetStepIndex(), req.GetRolloutId()), raw)
 	}
 	return &pluginv1.EvaluateReply{Verdict: a.verdict, Value: a.value, HasValue: a.hasValue,
@@ -62,7 +62,7 @@ func detail(a answer) string {
 	if a.detail == "" && a.verdict != donav1.Verdict_VERDICT_UNSPECIFIED {
 		for word, v := range verdicts {
 			if v == a.verdict {
-				return "the endpoint says " + word
+				return "the endpoint reported " + word
 			}
 		}
 	}
@@ -84,18 +84,18 @@ func ask(ctx context.Context, config Config, req *pluginv1.EvaluateRequest) ([]b
 	}
 	text, err := body(req)
 	if err != nil {
-		return nil, fmt.Errorf("config: the query is no JSON: %w", err)
+		return nil, fmt.Errorf("config: cannot encode the query as JSON: %w", err)
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, config.URL, bytes.NewReader(text))
 	if err != nil {
-		return nil, errors.New("config: url cannot be asked")
+		return nil, errors.New("config: cannot build a request from url")
 	}
 	r.Header = header
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Accept", "application/json")
 	raw, status, err := fetch.Do(r)
 	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("unreachable: the endpoint answered %d", status)
+		err = fmt.Errorf("unreachable: the endpoint returned %d", status)
 	}
 	return raw, err
 }

@@ -25,9 +25,9 @@ const Name = "grpc"
 
 // Config is what a policy's probe_config may hold.
 type Config struct {
-	Service string     `json:"service,omitempty" jsonschema:"maxLength=256,description=service that is asked for; empty = the server as a whole"`
-	TLS     *reach.TLS `json:"tls,omitempty" jsonschema:"description=speak TLS; an empty object is enough"`
-	Allow   []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=addresses that may be checked although they are refused by default"`
+	Service string     `json:"service,omitempty" jsonschema:"maxLength=256,description=service name to check; empty checks the whole server"`
+	TLS     *reach.TLS `json:"tls,omitempty" jsonschema:"description=use TLS; an empty object selects the defaults"`
+	Allow   []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 
 // Probe implements the plugin.
@@ -73,21 +73,21 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	case code == codes.OK && reply.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING:
 		return reach.Good(0, "SERVING")
 	case code == codes.OK:
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "it says %s", reply.GetStatus())
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "health status is %s", reply.GetStatus())
 	case ctx.Err() != nil:
 		return reach.Failed(ctx, ctx.Err())
 	case door.failure() != nil:
 		return reach.Failed(ctx, door.failure())
 	case code == codes.DeadlineExceeded: // the server was told of it, and may notice first
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "no answer in time")
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "request timed out")
 	case code == codes.Unimplemented:
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "it has no grpc.health.v1 service")
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "the endpoint does not implement grpc.health.v1")
 	case code == codes.NotFound:
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "it does not know the service %.128q", c.Service)
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "unknown service %.128q", c.Service)
 	case code == codes.Unavailable, code == codes.Internal, code == codes.Unknown:
 		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "%s", status.Convert(err).Message())
 	default:
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "it answers %s: %s", code, status.Convert(err).Message())
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the endpoint returned %s: %s", code, status.Convert(err).Message())
 	}
 }
 

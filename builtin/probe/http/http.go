@@ -37,10 +37,10 @@ type Config struct {
 	Path         string     `json:"path,omitempty" jsonschema:"maxLength=1024,description=path and query; / by default"`
 	Method       string     `json:"method,omitempty" jsonschema:"enum=GET,enum=HEAD,description=GET by default"`
 	Host         string     `json:"host,omitempty" jsonschema:"maxLength=253,description=Host header; the endpoint's address by default"`
-	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=399,description=statuses that are good; 200 to 399 by default"`
-	ExpectBody   string     `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=has to be within the first 64 KiB of the body"`
-	TLS          *reach.TLS `json:"tls,omitempty" jsonschema:"description=speak https; an empty object is enough"`
-	Allow        []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=addresses that may be checked although they are refused by default"`
+	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=399,description=accepted status codes; 200 to 399 by default"`
+	ExpectBody   string     `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=string that must appear in the first 64 KiB of the body"`
+	TLS          *reach.TLS `json:"tls,omitempty" jsonschema:"description=use HTTPS; an empty object selects the defaults"`
+	Allow        []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 
 // Check says what is wrong with a configuration that the schema cannot see.
@@ -49,15 +49,15 @@ func (c Config) Check() error {
 		return err
 	}
 	if len(c.ExpectStatus) > maxStatuses {
-		return fmt.Errorf("expect_status has %d codes: allowed are at most %d", len(c.ExpectStatus), maxStatuses)
+		return fmt.Errorf("expect_status has %d codes: the limit is %d", len(c.ExpectStatus), maxStatuses)
 	}
 	for i, code := range c.ExpectStatus {
 		if code < 200 || code > 399 {
-			return fmt.Errorf("expect_status[%d] is %d: allowed are 200 to 399", i, code)
+			return fmt.Errorf("expect_status[%d] is %d: must be between 200 and 399", i, code)
 		}
 	}
 	if strings.ContainsFunc(c.Host, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/\\@?#", r) }) {
-		return errors.New("host is not a name, or a name with a port")
+		return errors.New("host must be a hostname with an optional port")
 	}
 	if c.Method == http.MethodHead && c.ExpectBody != "" {
 		return errors.New("expect_body is set with the method HEAD, which has no body: use GET")
@@ -76,7 +76,7 @@ func (c Config) target(address string) (*url.URL, error) {
 	}
 	u, err := url.ParseRequestURI(path)
 	if err != nil || !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || u.Host != "" {
-		return nil, errors.New("path is not a path: it begins with one /, as in /healthz")
+		return nil, errors.New("path must start with a single /, as in /healthz")
 	}
 	u.Scheme, u.Host = "http", address
 	if c.TLS != nil {
@@ -115,7 +115,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	}
 	r, err := http.NewRequestWithContext(ctx, method, u.String(), nil)
 	if err != nil {
-		return reach.Unclear(0, "config: the request cannot be made: %s", err)
+		return reach.Unclear(0, "config: cannot build the request: %s", err)
 	}
 	r.Host = c.Host
 	r.Header.Set("User-Agent", "dodona-probe")
@@ -132,7 +132,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 		expect = req.GetExpectStatus()
 	}
 	if !good(uint32(resp.StatusCode), expect) {
-		bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "it answers %s", resp.Status)
+		bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the endpoint returned %s", resp.Status)
 		if resp.StatusCode >= 100 && resp.StatusCode <= 599 {
 			bad.Status = uint32(resp.StatusCode)
 		}
@@ -144,12 +144,12 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 			if err != nil {
 				return failed(ctx, err)
 			}
-			bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "what is expected is not within the first %d bytes of the body", reach.MaxBytes)
+			bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "expected text not found in the first %d bytes of the body", reach.MaxBytes)
 			bad.Status = uint32(resp.StatusCode)
 			return bad
 		}
 	}
-	return reach.Good(resp.StatusCode, "it answers "+resp.Status)
+	return reach.Good(resp.StatusCode, "the endpoint returned "+resp.Status)
 }
 
 func good(code uint32, expect []uint32) bool {
@@ -184,9 +184,9 @@ func (p Probe) client(life context.Context, c Config, address string) *http.Clie
 				(strings.EqualFold(next.URL.Host, first.URL.Host) || c.Host != "" && strings.EqualFold(next.URL.Host, c.Host))
 			switch {
 			case len(via) > maxRedirects:
-				return &redirect{text: fmt.Sprintf("it redirects more than %d times", maxRedirects)}
+				return &redirect{text: fmt.Sprintf("more than %d redirects", maxRedirects)}
 			case !here:
-				return &redirect{text: "it redirects to another place, which says nothing of this endpoint: check the path that it redirects to, or expect the status of the redirect", elsewhere: true}
+				return &redirect{text: "redirect to another origin is not followed; check a different path or add the redirect status to expect_status", elsewhere: true}
 			}
 			next.URL.Host, next.Host = first.URL.Host, c.Host
 			return nil
@@ -210,7 +210,7 @@ func failed(ctx context.Context, err error) *pluginv1.CheckReply {
 	case errors.As(err, &where):
 		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "%s", where.text)
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TLS, "it does not speak TLS")
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TLS, "the endpoint does not support TLS")
 	}
 	var u *url.Error
 	if errors.As(err, &u) {

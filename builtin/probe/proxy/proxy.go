@@ -27,10 +27,10 @@ const DefaultBasicTarget = "dodona-check.invalid:443"
 
 // Config is what an upstream's probe configuration may hold.
 type Config struct {
-	BasicTarget string     `json:"basic_target,omitempty" jsonschema:"maxLength=260,description=host:port to which a BASIC check asks for a tunnel; a name that does not exist by default"`
-	ProxyTLS    *reach.TLS `json:"proxy_tls,omitempty" jsonschema:"description=TLS to HTTPS proxies"`
-	TLS         *reach.TLS `json:"tls,omitempty" jsonschema:"description=TLS to https:// targets"`
-	Allow       []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=addresses that may be checked although they are refused by default; of proxies and of targets"`
+	BasicTarget string     `json:"basic_target,omitempty" jsonschema:"maxLength=260,description=host:port that a BASIC check requests a tunnel to; defaults to a nonexistent name"`
+	ProxyTLS    *reach.TLS `json:"proxy_tls,omitempty" jsonschema:"description=TLS settings for HTTPS proxies"`
+	TLS         *reach.TLS `json:"tls,omitempty" jsonschema:"description=TLS settings for https:// targets"`
+	Allow       []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default; applies to proxies and targets"`
 }
 
 // Check says what is wrong with a configuration that the schema cannot see.
@@ -75,7 +75,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	}
 	via, err := upstream.Of(req.GetProxy(), req.GetCredential())
 	if err != nil {
-		return reach.Unclear(0, "the proxy cannot be dialled: %s", err)
+		return reach.Unclear(0, "cannot dial the proxy: %s", err)
 	}
 	k := &check{Config: c, policy: reach.Allowing(c.Allow), via: via}
 	k.dialer = upstream.Dialer{TLS: c.ProxyTLS.Client(via.Address()), Allow: k.policy.Classes(), KeepAlive: -1, Resolver: p.Resolver}
@@ -87,7 +87,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	case controlplanev1.CheckLevel_CHECK_LEVEL_TARGET:
 		return k.target(ctx, req)
 	}
-	return reach.Unclear(0, "level %s is not one that this probe knows", req.GetLevel())
+	return reach.Unclear(0, "unsupported check level %s", req.GetLevel())
 }
 
 // check is one check of one proxy.
@@ -110,9 +110,9 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		return reach.Good(0, "it opens a tunnel")
+		return reach.Good(0, "tunnel established")
 	case errors.As(err, &e) && e.Target:
-		return reach.Good(0, fmt.Sprintf("it takes requests; %s", e.Err))
+		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))
 	}
 	return failed(ctx, err)
 }
@@ -128,9 +128,9 @@ func failed(ctx context.Context, err error) *pluginv1.CheckReply {
 	case errors.As(err, &refused):
 		return reach.Unclear(e.Class, "%s; allow its class in the probe's configuration or its environment (%s)", refused, reach.Variable)
 	case errors.Is(ctx.Err(), context.Canceled):
-		return reach.Unclear(controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, "the check was given up")
+		return reach.Unclear(controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, "the check was canceled")
 	case e.Local:
-		return reach.Unclear(e.Class, "the probe could not try: %s", e)
+		return reach.Unclear(e.Class, "the probe could not run the check: %s", e)
 	case ctx.Err() != nil:
 		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "%s", e)
 	}

@@ -33,11 +33,11 @@ func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
 		}
-		r := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "the answer has no address in it: asked for are one alone, or JSON with one in ip, origin, query, address or the like")
+		r := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "the response has no address: expected a plain IP address or JSON with a field such as ip, origin, query or address")
 		r.Status = uint32(answer.status)
 		return r
 	}
-	r := reach.Good(answer.status, "its traffic leaves at "+ip.String())
+	r := reach.Good(answer.status, "exit address is "+ip.String())
 	r.EgressIp = ip.String()
 	return r
 }
@@ -49,7 +49,7 @@ func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 	if bad != nil {
 		return bad
 	}
-	return reach.Good(answer.status, fmt.Sprintf("the target answers %d", answer.status))
+	return reach.Good(answer.status, fmt.Sprintf("the target returned %d", answer.status))
 }
 
 // answer is what a target answered with a good status.
@@ -108,7 +108,7 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 func judge(resp *http.Response, req *pluginv1.CheckRequest, absolute bool) *pluginv1.CheckReply {
 	code := resp.StatusCode
 	if absolute && code == http.StatusProxyAuthRequired {
-		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, "the proxy answers 407: it does not take these credentials")
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, "the proxy returned 407: credentials rejected")
 	}
 	good := code >= 200 && code <= 399
 	switch {
@@ -120,7 +120,7 @@ func judge(resp *http.Response, req *pluginv1.CheckRequest, absolute bool) *plug
 	if good {
 		return nil
 	}
-	bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the target answers %d", code)
+	bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the target returned %d", code)
 	if code >= 100 && code <= 599 {
 		bad.Status = uint32(code)
 	}
@@ -131,7 +131,7 @@ func judge(resp *http.Response, req *pluginv1.CheckRequest, absolute bool) *plug
 func parseURL(text string) (*url.URL, target.Target, error) {
 	u, err := url.Parse(text)
 	if err != nil {
-		return nil, target.Target{}, errors.New("it is not a URL")
+		return nil, target.Target{}, errors.New("not a valid URL")
 	}
 	port := uint16(80)
 	switch u.Scheme {
@@ -139,10 +139,10 @@ func parseURL(text string) (*url.URL, target.Target, error) {
 	case "https":
 		port = 443
 	default:
-		return nil, target.Target{}, fmt.Errorf("its scheme is %.16q: allowed are http and https", u.Scheme)
+		return nil, target.Target{}, fmt.Errorf("scheme must be http or https, got %.16q", u.Scheme)
 	}
 	if u.User != nil {
-		return nil, target.Target{}, errors.New("it has a user in it, which no target is asked with")
+		return nil, target.Target{}, errors.New("must not contain user info")
 	}
 	to, err := target.Parse(u.Host, port)
 	if err != nil {
@@ -191,7 +191,7 @@ func ask(conn net.Conn, u *url.URL, absolute bool, via upstream.Proxy) (*http.Re
 		}
 		_ = resp.Body.Close() // there is none
 	}
-	return nil, fmt.Errorf("more than %d informational answers", maxInformational)
+	return nil, fmt.Errorf("more than %d informational responses", maxInformational)
 }
 
 // noted is a reader that remembers why it ended.

@@ -21,9 +21,9 @@ const Name = "tcp"
 
 // Config is what a policy's probe_config may hold.
 type Config struct {
-	Send   string   `json:"send,omitempty" jsonschema:"maxLength=4096,description=is sent once connected"`
-	Expect string   `json:"expect,omitempty" jsonschema:"maxLength=4096,description=has to be within the first 64 KiB of the answer"`
-	Allow  []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=addresses that may be checked although they are refused by default"`
+	Send   string   `json:"send,omitempty" jsonschema:"maxLength=4096,description=data to send after connecting"`
+	Expect string   `json:"expect,omitempty" jsonschema:"maxLength=4096,description=string that must appear in the first 64 KiB of the response"`
+	Allow  []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 
 // Probe implements the plugin.
@@ -69,14 +69,14 @@ func expect(ctx context.Context, conn net.Conn, want []byte) *pluginv1.CheckRepl
 		got = append(got, buf[:n]...)
 		// What ends within the new bytes began at most so far before them.
 		if bytes.Contains(got[max(len(got)-n-len(want)+1, 0):], want) {
-			return reach.Good(0, "answered as expected")
+			return reach.Good(0, "received the expected response")
 		}
 		if errors.Is(err, io.EOF) {
-			return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "it ended after %d bytes without what is expected", len(got))
+			return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "connection closed after %d bytes without the expected text", len(got))
 		}
 		if err != nil {
 			return reach.Failed(ctx, err)
 		}
 	}
-	return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "what is expected is not within the first %d bytes", reach.MaxBytes)
+	return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "expected text not found in the first %d bytes", reach.MaxBytes)
 }

@@ -21,8 +21,8 @@ const Name = "tls"
 // Config is what a policy's probe_config may hold.
 type Config struct {
 	reach.TLS
-	MinDays int      `json:"min_days,omitempty" jsonschema:"minimum=0,maximum=3650,description=days that every certificate of the chain has to be valid for from now on"`
-	Allow   []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=addresses that may be checked although they are refused by default"`
+	MinDays int      `json:"min_days,omitempty" jsonschema:"minimum=0,maximum=3650,description=minimum remaining validity in days for every certificate in the chain"`
+	Allow   []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 
 // Probe implements the plugin.
@@ -76,10 +76,10 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 		valid := cert.NotAfter.Sub(now())
 		left = min(left, valid)
 		if valid < time.Duration(c.MinDays)*24*time.Hour || valid <= 0 {
-			return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TLS, "the certificate of %q expires %s: asked for are %d days from now", cert.Subject.CommonName, date(cert.NotAfter), c.MinDays)
+			return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TLS, "the certificate of %q expires %s: at least %d days of validity are required", cert.Subject.CommonName, date(cert.NotAfter), c.MinDays)
 		}
 	}
-	return reach.Good(0, fmt.Sprintf("valid for %d days more", int(left.Hours()/24)))
+	return reach.Good(0, fmt.Sprintf("valid for %d more days", int(left.Hours()/24)))
 }
 
 func date(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -21,12 +21,12 @@ const Name = "consistent-hash"
 type Config struct {
 	// Source is what requests are told apart by; empty is the unit. Services know
 	// unit and attribute, routings all.
-	Source string `json:"source,omitempty" jsonschema:"enum=unit,enum=attribute,enum=header,enum=client_ip,enum=client_id,enum=target_host,default=unit,description=what requests are told apart by"`
+	Source string `json:"source,omitempty" jsonschema:"enum=unit,enum=attribute,enum=header,enum=client_ip,enum=client_id,enum=target_host,default=unit,description=request property to hash"`
 	// Name is the attribute's or header's.
 	Name string `json:"name,omitempty" jsonschema:"maxLength=128,description=name of the attribute or header"`
 	// MaxLoadPercent is how much of the average load, for its weight, one candidate
 	// takes before a key goes elsewhere.
-	MaxLoadPercent uint32 `json:"max_load_percent,omitempty" jsonschema:"minimum=101,maximum=10000,default=125,description=most of the average calls in flight that one candidate takes"`
+	MaxLoadPercent uint32 `json:"max_load_percent,omitempty" jsonschema:"minimum=101,maximum=10000,default=125,description=maximum in-flight calls per candidate as a percentage of the average"`
 }
 
 // sources are the words of a configuration. named ones need a name.
@@ -54,11 +54,11 @@ type Strategy struct{}
 func (Strategy) Configure(_ context.Context, c Config) error {
 	switch s := sources[c.Source]; {
 	case len(c.Name) > maxName:
-		return fmt.Errorf("name has %d bytes: allowed are at most %d", len(c.Name), maxName)
+		return fmt.Errorf("name has %d bytes: the limit is %d", len(c.Name), maxName)
 	case s.named && c.Name == "":
 		return fmt.Errorf("name is empty: set it to the name of the %s to hash by", c.Source)
 	case !s.named && c.Name != "":
-		return fmt.Errorf("name is set, which is for the sources attribute and header: set source to one of them, or leave name out")
+		return fmt.Errorf("name is set but applies only to the sources attribute and header; change source or remove name")
 	}
 	return nil
 }

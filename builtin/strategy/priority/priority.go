@@ -39,15 +39,15 @@ func (Strategy) Configure(_ context.Context, c Config) error {
 	at := map[string]string{}
 	for i, tier := range c.Tiers {
 		if len(tier) == 0 || len(tier) > maxGroups {
-			return fmt.Errorf("tiers[%d] has %d groups: allowed are 1 to %d", i, len(tier), maxGroups)
+			return fmt.Errorf("tiers[%d] has %d groups: must have between 1 and %d", i, len(tier), maxGroups)
 		}
 		for j, group := range tier {
 			where := fmt.Sprintf("tiers[%d][%d]", i, j)
 			if len(group) > maxName {
-				return fmt.Errorf("%s has %d bytes: allowed are at most %d", where, len(group), maxName)
+				return fmt.Errorf("%s has %d bytes: the limit is %d", where, len(group), maxName)
 			}
 			if first, twice := at[group]; twice {
-				return fmt.Errorf("%s is %q, which is %s already: a group is in one tier", where, group, first)
+				return fmt.Errorf("%s is %q, which duplicates %s: a group can be in only one tier", where, group, first)
 			}
 			at[group] = where
 		}

@@ -16,8 +16,8 @@ import (
 )
 
 type config struct {
-	Server string   `json:"server,omitempty" jsonschema:"description=host:port of the DNS server; the system's without it"`
-	Expect []string `json:"expect,omitempty" jsonschema:"maxItems=16,description=addresses of which one has to be among the answers"`
+	Server string   `json:"server,omitempty" jsonschema:"description=host:port of the DNS server; defaults to the system resolver"`
+	Expect []string `json:"expect,omitempty" jsonschema:"maxItems=16,description=addresses of which at least one must be returned"`
 }
 
 type answers struct{}
@@ -50,13 +50,13 @@ func (answers) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1
 	var unknown *net.DNSError
 	switch {
 	case ctx.Err() != nil:
-		return failed(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "no answer in time"), nil //nolint:nilerr // that is what was seen
+		return failed(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "request timed out"), nil //nolint:nilerr // that is what was seen
 	case errors.As(err, &unknown) && unknown.IsNotFound:
 		return failed(controlplanev1.ErrorClass_ERROR_CLASS_DNS, "no such name"), nil
 	case err != nil:
 		return nil, err // the server is away: that says nothing of the endpoint
 	case len(c.Expect) > 0 && !slices.ContainsFunc(c.Expect, func(a string) bool { return slices.Contains(got, a) }):
-		return failed(controlplanev1.ErrorClass_ERROR_CLASS_DNS, fmt.Sprintf("none of %d answers is expected", len(got))), nil
+		return failed(controlplanev1.ErrorClass_ERROR_CLASS_DNS, fmt.Sprintf("none of the %d answers is an expected address", len(got))), nil
 	}
 	return &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_SUCCESS, Detail: fmt.Sprintf("%d answers", len(got))}, nil
 }

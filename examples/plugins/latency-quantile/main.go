@@ -22,7 +22,7 @@ import (
 type config struct {
 	Source     string  `json:"source" jsonschema:"description=path of a CSV file or its http URL"`
 	Quantile   float64 `json:"quantile" jsonschema:"exclusiveMinimum=0,maximum=1"`
-	MinSamples int     `json:"min_samples" jsonschema:"minimum=1,description=fewer are MISSING"`
+	MinSamples int     `json:"min_samples" jsonschema:"minimum=1,description=minimum sample count; fewer samples give MISSING"`
 }
 
 type quantile struct{}
@@ -46,7 +46,7 @@ func (quantile) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 		if errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return nil, fmt.Errorf("%s is not CSV of time, variant and latency: %w", c.Source, err)
+			return nil, fmt.Errorf("%s is not a CSV file with time, variant and latency columns: %w", c.Source, err)
 		}
 		at, err1 := strconv.ParseFloat(line[0], 64)
 		latency, err2 := strconv.ParseFloat(line[2], 64)
@@ -55,7 +55,7 @@ func (quantile) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 		}
 	}
 	if n := len(samples); n < c.MinSamples {
-		return nil, fmt.Errorf("%d samples of %s are too few", n, req.GetCanaryVariant())
+		return nil, fmt.Errorf("too few samples: %d for %s", n, req.GetCanaryVariant())
 	}
 	slices.Sort(samples)
 	at := min(int(c.Quantile*float64(len(samples))), len(samples)-1)

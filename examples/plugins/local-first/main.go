@@ -12,8 +12,8 @@ import (
 )
 
 type config struct {
-	Region string  `json:"region" jsonschema:"minLength=1,description=the region that comes first"`
-	Full   float64 `json:"full,omitempty" jsonschema:"exclusiveMinimum=0,maximum=1,description=utilization from which on calls spill over; 0.7 without it"`
+	Region string  `json:"region" jsonschema:"minLength=1,description=preferred region"`
+	Full   float64 `json:"full,omitempty" jsonschema:"exclusiveMinimum=0,maximum=1,description=utilization at which calls spill over to other regions; 0.7 by default"`
 }
 
 type localFirst struct{}

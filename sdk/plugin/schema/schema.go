@@ -41,7 +41,7 @@ func Of(t reflect.Type) (string, error) {
 		t = t.Elem()
 	}
 	if t.Kind() != reflect.Struct {
-		return "", fmt.Errorf("schema of %s: a configuration is a struct", t)
+		return "", fmt.Errorf("schema of %s: the configuration type must be a struct", t)
 	}
 	r := &reflector.Reflector{Anonymous: true, DoNotReference: true, ExpandedStruct: true}
 	text, err := json.Marshal(r.ReflectFromType(t))
@@ -76,7 +76,7 @@ func Compile(text string) (s *Schema, err error) {
 		return &Schema{}, nil
 	}
 	if len(text) > MaxLen {
-		return nil, fmt.Errorf("config schema has %d bytes: allowed are at most %d", len(text), MaxLen)
+		return nil, fmt.Errorf("config schema has %d bytes: the limit is %d", len(text), MaxLen)
 	}
 	// The text comes from another program: a defect it finds in the compiler
 	// is a bad schema, not our end.
@@ -90,7 +90,7 @@ func Compile(text string) (s *Schema, err error) {
 		return nil, fmt.Errorf("config schema is not JSON: %w", err)
 	}
 	if deep := depth(doc, maxDepth); deep > maxDepth {
-		return nil, fmt.Errorf("config schema is nested more than %d levels deep: make it flatter", maxDepth)
+		return nil, fmt.Errorf("config schema is nested more than %d levels deep; reduce the nesting", maxDepth)
 	}
 	c := validator.NewCompiler()
 	c.DefaultDraft(validator.Draft2020)
@@ -142,7 +142,7 @@ func (s *Schema) Check(config *structpb.Struct) (violations []Violation) {
 	}()
 	if s.compiled == nil {
 		if len(config.GetFields()) > 0 {
-			return []Violation{{Message: "this plugin takes no configuration: leave it empty"}}
+			return []Violation{{Message: "this plugin accepts no configuration; leave it empty"}}
 		}
 		return nil
 	}
@@ -200,7 +200,7 @@ func JSON(config *structpb.Struct) ([]byte, error) {
 	}
 	text, err := json.Marshal(config.AsMap())
 	if err != nil {
-		return nil, fmt.Errorf("config cannot be written as JSON: %w", err)
+		return nil, fmt.Errorf("cannot encode the config as JSON: %w", err)
 	}
 	return text, nil
 }

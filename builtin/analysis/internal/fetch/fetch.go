@@ -53,13 +53,13 @@ func Follow(req *http.Request, via []*http.Request) error {
 	first := via[0]
 	switch {
 	case len(via) > maxRedirects:
-		return errors.New("it redirects without end")
+		return errors.New("too many redirects")
 	case !strings.EqualFold(req.URL.Host, first.URL.Host):
-		return errors.New("it redirects to another host")
+		return errors.New("redirect to another host is not allowed")
 	case first.URL.Scheme == "https" && req.URL.Scheme != "https":
-		return errors.New("it redirects from https to http")
+		return errors.New("redirect from https to http is not allowed")
 	case req.Method != first.Method:
-		return fmt.Errorf("it redirects from %s to %s: allowed are 307 and 308", first.Method, req.Method)
+		return fmt.Errorf("redirect changes the method from %s to %s; use status 307 or 308", first.Method, req.Method)
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func Do(req *http.Request) (body []byte, status int, err error) {
 	body, err = io.ReadAll(io.LimitReader(resp.Body, MaxBody+1))
 	switch {
 	case err != nil:
-		return body, resp.StatusCode, errors.New("bad body: it ended early: " + cause(err))
+		return body, resp.StatusCode, errors.New("bad body: truncated response: " + cause(err))
 	case len(body) > MaxBody:
 		return body, resp.StatusCode, fmt.Errorf("bad body: more than %d bytes", MaxBody)
 	}
@@ -88,7 +88,7 @@ func Do(req *http.Request) (body []byte, status int, err error) {
 func cause(err error) string {
 	var timeout interface{ Timeout() bool }
 	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout() {
-		return "no answer in time"
+		return "request timed out"
 	}
 	var u *url.Error
 	if errors.As(err, &u) {

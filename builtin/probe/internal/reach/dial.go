@@ -37,7 +37,7 @@ func SplitAddress(address string) (host string, port uint16, err error) {
 	host, text, err := net.SplitHostPort(address)
 	n, wrong := strconv.ParseUint(text, 10, 16)
 	if err != nil || wrong != nil || n == 0 || host == "" {
-		return "", 0, &Refusal{What: address, Why: "it is not host:port"}
+		return "", 0, &Refusal{What: address, Why: "expected host:port"}
 	}
 	return host, uint16(n), nil
 }
@@ -106,7 +106,7 @@ func (d Dialer) try(ctx context.Context, to netip.AddrPort, left int) (net.Conn,
 }
 
 // ErrTooMuch ends a read of a target that sends without end.
-var ErrTooMuch = errors.New("it sends too much")
+var ErrTooMuch = errors.New("response is too large")
 
 // Bound returns a connection that ends with ErrTooMuch after what a check may read.
 func Bound(conn net.Conn) net.Conn { return &bounded{Conn: conn, left: maxConnection} }

@@ -44,17 +44,17 @@ func Failed(ctx context.Context, err error) *pluginv1.CheckReply {
 	case errors.As(err, &refused):
 		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_POLICY, "%s", refused.Error())
 	case errors.Is(ctx.Err(), context.Canceled):
-		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, "the check was given up")
+		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, "the check was canceled")
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_DNS, "%s", text)
 	case errors.As(err, &dns): // the name server is not the target
 		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_DNS, "%s", text)
 	case ctx.Err() != nil, fault.Class(err) == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT:
-		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "no answer in time")
+		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "request timed out")
 	case errors.Is(err, ErrTooMuch):
 		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "%s", text)
 	case fault.Local(err):
-		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_UNSPECIFIED, "the probe could not try: %s", text)
+		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_UNSPECIFIED, "the probe could not run the check: %s", text)
 	}
 	return Bad(fault.Class(err), "%s", text)
 }

@@ -50,7 +50,7 @@ func Class(a netip.Addr) string {
 // check that it ends is inconclusive.
 type Refusal struct{ What, Why string }
 
-func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is refused: %s", r.What, r.Why) }
+func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is denied: %s", r.What, r.Why) }
 
 // Policy is which classes may be reached.
 type Policy struct{ allowed []string }
@@ -98,12 +98,12 @@ func notAllowed(what, class, kind string) *Refusal {
 func CheckAllow(config []string) error {
 	for i, class := range config {
 		if !slices.Contains(classes, class) {
-			return fmt.Errorf("allow[%d] is %.32q: allowed are %s", i, class, strings.Join(classes, ", "))
+			return fmt.Errorf("allow[%d] is %.32q: must be one of %s", i, class, strings.Join(classes, ", "))
 		}
 	}
 	for _, class := range Allowing(nil).allowed {
 		if !slices.Contains(classes, class) {
-			return fmt.Errorf("the environment's %s has %.32q: allowed are %s, separated by commas", Variable, class, strings.Join(classes, ", "))
+			return fmt.Errorf("environment variable %s contains %.32q: must be a comma-separated list of %s", Variable, class, strings.Join(classes, ", "))
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func (p Policy) check(a netip.Addr) error {
 	case class == "" || slices.Contains(p.allowed, class):
 		return nil
 	case class == nowhere:
-		return &Refusal{What: a.String(), Why: "it is multicast or reserved, and no one's address"}
+		return &Refusal{What: a.String(), Why: "multicast or reserved addresses cannot be checked"}
 	}
 	return notAllowed(a.String(), class, "address")
 }

@@ -11,11 +11,11 @@ import (
 type TLS struct {
 	// ServerName is the name that the certificate has to be for; empty = the host of
 	// the endpoint's address.
-	ServerName string `json:"server_name,omitempty" jsonschema:"maxLength=253,description=name that the certificate has to be for; empty = the host of the endpoint's address"`
+	ServerName string `json:"server_name,omitempty" jsonschema:"maxLength=253,description=name to verify the certificate against; defaults to the endpoint's host"`
 	// CA are PEM certificates that are trusted instead of the system's.
-	CA string `json:"ca,omitempty" jsonschema:"maxLength=32768,description=PEM certificates that are trusted instead of the system's"`
+	CA string `json:"ca,omitempty" jsonschema:"maxLength=32768,description=PEM CA certificates to trust instead of the system roots"`
 	// SkipVerify takes any certificate, whoever signed it and whatever its name.
-	SkipVerify bool `json:"skip_verify,omitempty" jsonschema:"description=take any certificate whoever signed it and whatever its name"`
+	SkipVerify bool `json:"skip_verify,omitempty" jsonschema:"description=skip verification of the certificate's issuer and name"`
 }
 
 // Check says what is wrong with it.
@@ -24,10 +24,10 @@ func (t *TLS) Check() error {
 		return nil
 	}
 	if t.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(t.CA)) {
-		return errors.New("ca holds no PEM certificate")
+		return errors.New("ca contains no PEM certificate")
 	}
 	if t.SkipVerify && t.CA != "" {
-		return errors.New("skip_verify and ca contradict each other: leave one of them out")
+		return errors.New("skip_verify and ca are mutually exclusive")
 	}
 	return nil
 }

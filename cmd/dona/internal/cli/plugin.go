@@ -19,7 +19,7 @@ import (
 const reloadWait = 65 * time.Second
 
 func (a *app) pluginCommand() *cobra.Command {
-	return group("plugin", "Look at the host's plugins, reload and reset them, read their logs; write, test, install and pin new ones",
+	return group("plugin", "Create, test, install and manage plugins",
 		a.pluginListCommand(), a.pluginInspectCommand(), a.pluginReloadCommand(), a.pluginResetCommand(), a.pluginLogsCommand(),
 		a.pluginNewCommand(), a.pluginTestCommand(), a.pluginInstallCommand(), a.pluginLockCommand(), a.pluginVerifyCommand())
 }
@@ -28,12 +28,12 @@ func (a *app) pluginCommand() *cobra.Command {
 const aboutPlugin = `
 
 PLUGIN is KIND/NAME, such as analysis/prometheus: the first two columns of
-"dona plugin list". NAME alone will do when no other kind has it.`
+"dona plugin list". You can omit KIND if the name is unique.`
 
 func (a *app) pluginListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the plugins: state, process, restarts",
+		Short: "List plugins with their state, process and restart count",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -55,8 +55,8 @@ func (a *app) pluginListCommand() *cobra.Command {
 func (a *app) pluginInspectCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "inspect PLUGIN",
-		Short: "Show all about a plugin, and the last warnings and errors of its log",
-		Long:  "Show all about a plugin, and the last warnings and errors of its log: why it\nended is among them." + aboutPlugin,
+		Short: "Show plugin details and recent warnings and errors",
+		Long:  "Show plugin details and recent warnings and errors, including why the\nplugin last exited." + aboutPlugin,
 		Args:  positional("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withPlugin(cmd, args[0], func(c *connection, p *donav1.PluginRequest) error {
@@ -85,10 +85,10 @@ func (a *app) pluginInspectCommand() *cobra.Command {
 func (a *app) pluginReloadCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reload PLUGIN",
-		Short: "Replace a plugin's process by a new one, when that has proven to work",
-		Long: `Replace a plugin's process by a new one, when that has proven to work. No call is
-lost; a new process that fails leaves the old one serving, and the error says why.
-A reload that is interrupted goes on. Without --timeout it has a minute.` + aboutPlugin,
+		Short: "Restart a plugin without dropping calls",
+		Long: `Start a new plugin process and switch to it once it passes its startup checks. No
+calls are dropped. If the new process fails, the old one keeps serving. Interrupting
+this command does not cancel the reload. The default --timeout is one minute.` + aboutPlugin,
 		Args: positional("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withPlugin(cmd, args[0], func(c *connection, p *donav1.PluginRequest) error {
@@ -112,9 +112,9 @@ A reload that is interrupted goes on. Without --timeout it has a minute.` + abou
 func (a *app) pluginResetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reset PLUGIN",
-		Short: "Bring a plugin back that waits, is quarantined or was rejected",
-		Long: `Bring a plugin back that waits, is quarantined or was rejected, and forget how often
-it ended. It does not wait for the start: look with "dona plugin inspect".` + aboutPlugin,
+		Short: "Restart a plugin that is in backoff, quarantined or rejected",
+		Long: `Restart a plugin that is in backoff, quarantined or rejected, and clear its crash
+history. The command does not wait for startup; check with "dona plugin inspect".` + aboutPlugin,
 		Args: positional("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withPlugin(cmd, args[0], func(c *connection, p *donav1.PluginRequest) error {
@@ -136,10 +136,10 @@ func (a *app) withPlugin(cmd *cobra.Command, text string, do func(*connection, *
 		kind, name = "", text
 	}
 	if both && !slices.Contains([]string{"strategy", "probe", "analysis", "unknown"}, kind) {
-		return usage("PLUGIN has the kind %s: allowed are strategy, probe, analysis and unknown, as in analysis/prometheus", limits.Quote(kind))
+		return usage("invalid plugin kind %s: must be strategy, probe, analysis or unknown, as in analysis/prometheus", limits.Quote(kind))
 	}
 	if err := limits.Name(name); err != nil {
-		return usage("PLUGIN has a name that %v", err)
+		return usage("PLUGIN name %v", err)
 	}
 	return a.withHost(cmd.Context(), func(c *connection) error {
 		if !both {
@@ -170,7 +170,7 @@ func (c *connection) kindOf(name string) (string, error) {
 	case 1:
 		return kinds[0], nil
 	}
-	return "", usage("PLUGIN is %s: there are %s; say which", limits.Quote(name), strings.Join(kinds, "/"+name+" and ")+"/"+name)
+	return "", usage("plugin name %s is ambiguous: it matches %s; specify KIND/NAME", limits.Quote(name), strings.Join(kinds, "/"+name+" and ")+"/"+name)
 }
 
 // namesShown is how many plugins an error lists.
@@ -187,7 +187,7 @@ func noPlugin(named string, there []*donav1.PluginStatus) error {
 	if len(names) == 0 {
 		names = []string{"none"}
 	}
-	return failed("NOT_FOUND", "there is no plugin %s: the host has %s", limits.Quote(named), strings.Join(names, ", "))
+	return failed("NOT_FOUND", "plugin %s not found; available plugins: %s", limits.Quote(named), strings.Join(names, ", "))
 }
 
 // plugins is the host's list, sorted.

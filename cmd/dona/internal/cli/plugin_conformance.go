@@ -31,12 +31,12 @@ func (a *app) pluginTestCommand() *cobra.Command {
 	var junit string
 	cmd := &cobra.Command{
 		Use:   "test FILE",
-		Short: "Test whether a plugin keeps what hosts rely on",
-		Long: `Start the plugin FILE as a host does, and test whether it keeps what hosts rely on.
-It asks no host. Exit 1 when a check fails; each says what was seen and what to do.
+		Short: "Run the conformance suite against a plugin",
+		Long: `Start the plugin FILE as a host would and run the conformance suite. No host is
+required. Exits with 1 if a check fails; each failure includes a suggested fix.
 
-A plugin that asks others meets servers of the suite: a probe's endpoint, a query's
-prometheus_url, and ${TARGET} in --config, are the address of one on 127.0.0.1.
+The suite runs test servers on 127.0.0.1. Their address is used as a probe's endpoint
+and a query's prometheus_url, and replaces ${TARGET} in --config.
 
   dona plugin test bin/my-check
   dona plugin test bin/my-check --config '{"url":"http://${TARGET}/"}' --junit report.xml`,
@@ -45,13 +45,13 @@ prometheus_url, and ${TARGET} in --config, are the address of one on 127.0.0.1.
 			c.file = args[0]
 			switch info, err := os.Stat(c.file); {
 			case err != nil:
-				return usage("FILE is %s: there is no such file; build the plugin first", limits.Quote(c.file))
+				return usage("FILE %s does not exist; build the plugin first", limits.Quote(c.file))
 			case info.IsDir():
-				return usage("FILE is %s: it is a folder; name the program or script that is in it", limits.Quote(c.file))
+				return usage("FILE %s is a directory; specify the program or script inside it", limits.Quote(c.file))
 			}
 			for _, e := range c.env {
 				if name, _, ok := strings.Cut(e, "="); !ok || name == "" {
-					return usage("--env is %s: allowed is NAME=VALUE", limits.Quote(e))
+					return usage("--env must be NAME=VALUE, got %s", limits.Quote(e))
 				}
 			}
 			var found *judgement
@@ -77,16 +77,16 @@ prometheus_url, and ${TARGET} in --config, are the address of one on 127.0.0.1.
 				if a.json {
 					kind = kindTold
 				}
-				err = failed(kind, "plugin test: %s fails %d checks; the report says what to do", found.plugin, found.failed)
+				err = failed(kind, "plugin test: %s failed %d checks; see the report for fixes", found.plugin, found.failed)
 			}
 			return err
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&c.config, "config", "", "configuration of the instances that are tested, as JSON")
-	fl.StringVar(&c.noData, "no-data", "", "for an analysis: a configuration with which there is nothing to measure, as JSON (default --config)")
-	fl.StringArrayVar(&c.env, "env", nil, "NAME=VALUE in the plugin's environment; may be given more than once")
-	fl.BoolVar(&c.quick, "quick", false, "fewer calls: 200 at once, 1,000 to look for leaks")
+	fl.StringVar(&c.config, "config", "", "plugin configuration to test with, as JSON")
+	fl.StringVar(&c.noData, "no-data", "", "analysis configuration that yields no data, as JSON (default --config)")
+	fl.StringArrayVar(&c.env, "env", nil, "set NAME=VALUE in the plugin's environment (repeatable)")
+	fl.BoolVar(&c.quick, "quick", false, "make fewer calls: 200 in the concurrency check, 1,000 in the leak check")
 	fl.StringVar(&junit, "junit", "", "file to write the report to, as JUnit XML")
 	return cmd
 }

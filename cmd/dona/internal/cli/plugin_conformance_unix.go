@@ -31,7 +31,7 @@ func judge(ctx context.Context, c conformance) (*judgement, error) {
 		found.plugin = c.file
 	}
 	if found.junit, err = report.JUnit(); err != nil {
-		return nil, failed("OUTPUT", "the report cannot be written as XML: %v", err)
+		return nil, failed("OUTPUT", "cannot encode the report as XML: %v", err)
 	}
 	return found, nil
 }

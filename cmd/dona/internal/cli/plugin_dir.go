@@ -18,8 +18,8 @@ import (
 
 const aboutPluginDir = `
 
-The directory is that of the host's plugins.dir: name it with --plugin-dir, or in
-DONA_PLUGIN_DIR. No host is needed; one that runs with the directory follows.`
+Set --plugin-dir or DONA_PLUGIN_DIR to the host's plugins.dir. No host is required;
+a running host picks up changes to its directory automatically.`
 
 // installedPlugin, lockedPlugin and checkedPlugin are what the commands tell, also as
 // JSON.
@@ -64,7 +64,7 @@ func (a *app) pluginDir(flag string) (string, error) {
 	if dir := cmp.Or(flag, a.getenv("DONA_PLUGIN_DIR")); dir != "" {
 		return dir, nil
 	}
-	return "", usage("which plugin directory is not said: name it with --plugin-dir, or in DONA_PLUGIN_DIR")
+	return "", usage("no plugin directory specified; set --plugin-dir or DONA_PLUGIN_DIR")
 }
 
 func (a *app) pluginInstallCommand() *cobra.Command {
@@ -72,13 +72,12 @@ func (a *app) pluginInstallCommand() *cobra.Command {
 	var replace bool
 	cmd := &cobra.Command{
 		Use:   "install FILE [--replace]",
-		Short: "Put a plugin into the plugin directory, where its version belongs",
-		Long: `Put a plugin into the plugin directory, where its name, its version and this platform
-say that it belongs; other versions stay beside it. FILE is the program or script, or
-a folder with a script of the folder's name in it and what that needs. A copy of it is
-run, with --describe, to ask what it is.
+		Short: "Install a plugin into the plugin directory",
+		Long: `Install a plugin under its name, version and platform. Other versions are kept. FILE
+is a program, a script, or a directory containing a script of the same name and its
+dependencies. A copy is run with --describe to read its name, version and kind.
 
-It does not run before it is pinned: dona plugin lock NAME.` + aboutPluginDir,
+The host runs the plugin only after you pin it: dona plugin lock NAME.` + aboutPluginDir,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := a.pluginDir(dir)
@@ -94,16 +93,16 @@ It does not run before it is pinned: dona plugin lock NAME.` + aboutPluginDir,
 			}
 			done := "installed"
 			if p.There {
-				done = "is there already:"
+				done = "already installed"
 			}
 			return a.lines(
 				render.Clean(fmt.Sprintf("%s/%s %s %s for %s", p.Kind, p.Name, p.Version, done, p.Platform)),
 				"file    "+render.Clean(p.Path), "digest  "+p.Digest,
-				"It runs when it is pinned: dona plugin lock "+p.Name)
+				"To enable it, run: dona plugin lock "+p.Name)
 		},
 	}
 	a.pluginDirFlag(cmd, &dir)
-	cmd.Flags().BoolVar(&replace, "replace", false, "take the place of other bytes under the same version")
+	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an installed version whose contents differ")
 	return cmd
 }
 
@@ -111,34 +110,33 @@ func (a *app) pluginLockCommand() *cobra.Command {
 	var dir, kind string
 	cmd := &cobra.Command{
 		Use:   "lock [NAME[@VERSION]...] [--kind KIND]",
-		Short: "Pin plugins in plugins.lock: what it names runs, and nothing else",
-		Long: `Pin plugins in plugins.lock as they are in the plugin directory: their version, kind,
-and the digest of the file for each platform. What is pinned runs, and nothing else.
-NAME alone is its newest version, NAME@VERSION that one: so an upgrade is rolled back.
-Without NAME it is about all plugins that are there, each in its newest version; then
-a file that has changed under a version that is pinned is refused.
+		Short: "Pin the plugins that may run in plugins.lock",
+		Long: `Record the version, kind and per-platform digests of installed plugins in
+plugins.lock. Only pinned plugins run. NAME pins the newest version; use NAME@VERSION
+to roll back. Without NAME, the newest version of every installed plugin is pinned,
+and the command fails if the file of an already pinned version has changed.
 
-A file for this platform is run, with --describe, to ask what it is. One that is here
-for other platforms only cannot be asked: --kind says it.
+The file for this platform is run with --describe to detect its kind. Use --kind for
+a plugin that is installed only for other platforms.
 
   dona plugin lock my-check
   dona plugin lock my-check@0.1.0` + aboutPluginDir,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if kind != "" && !slices.Contains(lock.Kinds, kind) {
-				return usage("--kind is %q: allowed are %s", kind, strings.Join(lock.Kinds, ", "))
+				return usage("--kind is %q: must be one of %s", kind, strings.Join(lock.Kinds, ", "))
 			}
 			if kind != "" && len(args) != 1 {
-				return usage("--kind is about one plugin: name one, not %d", len(args))
+				return usage("--kind requires exactly one plugin, got %d", len(args))
 			}
 			var requests []pinRequest
 			for _, arg := range args {
 				name, version, both := strings.Cut(arg, "@")
 				if _, ok := lock.ParseVersion(version); !lock.ValidName(name) || both && !ok {
-					return usage("%.80q is no plugin: allowed is NAME or NAME@VERSION, such as my-check@0.1.0", arg)
+					return usage("invalid plugin %.80q: expected NAME or NAME@VERSION, such as my-check@0.1.0", arg)
 				}
 				if slices.ContainsFunc(requests, func(r pinRequest) bool { return r.name == name }) {
-					return usage("%s is named twice: one version of a plugin is pinned", name)
+					return usage("%s is specified twice: only one version of a plugin can be pinned", name)
 				}
 				requests = append(requests, pinRequest{name, version, kind})
 			}
@@ -154,21 +152,21 @@ for other platforms only cannot be asked: --kind says it.
 				return a.object(map[string]any{"lock": path, "plugins": done})
 			}
 			if len(done) == 0 {
-				return a.lines("no plugin is in "+render.Clean(dir)+": put one there with dona plugin install FILE", "wrote "+render.Clean(path))
+				return a.lines("no plugins found in "+render.Clean(dir)+"; add one with dona plugin install FILE", "wrote "+render.Clean(path))
 			}
 			return a.lines(append(lockedLines(done), "wrote "+render.Clean(path))...)
 		},
 	}
 	a.pluginDirFlag(cmd, &dir)
-	cmd.Flags().StringVar(&kind, "kind", "", "which kind of plugin it is, when it cannot be asked: "+strings.Join(lock.Kinds, ", "))
+	cmd.Flags().StringVar(&kind, "kind", "", "plugin kind, if it cannot be detected: "+strings.Join(lock.Kinds, ", "))
 	return cmd
 }
 
 func lockedLines(done []lockedPlugin) (lines []string) {
 	for _, p := range done {
 		what := map[string]string{
-			"new": "pinned", "version": "pinned in place of " + p.Before, "digest": "pinned with its new file",
-			"platforms": "pinned for other platforms, too", "none": "pinned as before",
+			"new": "pinned", "version": "pinned, replacing " + p.Before, "digest": "pinned with a new digest",
+			"platforms": "pinned with updated platforms", "none": "already pinned",
 		}[p.Change]
 		lines = append(lines, render.Clean(fmt.Sprintf("%s/%s %s: %s", p.Kind, p.Name, p.Version, what)))
 		for _, platform := range slices.Sorted(maps.Keys(p.Platforms)) {
@@ -182,11 +180,10 @@ func (a *app) pluginVerifyCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Compare the files of the plugin directory with plugins.lock",
-		Long: `Compare the files of the plugin directory with what plugins.lock pins, and name the
-plugins that are there and not pinned. Nothing is run and nothing changed. Files for
-other platforms are looked at when they are here. It exits with 5 when one is not what
-is pinned; what is not pinned does not count, because it does not run.` + aboutPluginDir,
+		Short: "Verify installed plugins against plugins.lock",
+		Long: `Verify installed plugins against plugins.lock and list unpinned ones, without running
+or changing anything. Files for other platforms are checked if present. Exits with 5
+if a pinned file fails verification. Unpinned plugins do not affect the exit code.` + aboutPluginDir,
 		Args: positional(),
 		RunE: func(*cobra.Command, []string) error {
 			dir, err := a.pluginDir(dir)
@@ -211,7 +208,7 @@ is pinned; what is not pinned does not count, because it does not run.` + aboutP
 			if err != nil || bad == 0 {
 				return err
 			}
-			f := &failure{code: ExitUnverified, kind: "UNVERIFIED", msg: fmt.Sprintf("%d of %d are not what is pinned in %s", bad, len(checked), path)}
+			f := &failure{code: ExitUnverified, kind: "UNVERIFIED", msg: fmt.Sprintf("%d of %d files failed verification against %s", bad, len(checked), path)}
 			if a.json {
 				f.kind = kindTold
 			}
@@ -226,9 +223,9 @@ func verifiedLines(path string, checked []checkedPlugin, unpinned []string) (lin
 	for _, c := range checked {
 		line := fmt.Sprintf("%s/%s %s %s: ", c.Kind, c.Name, c.Version, c.Platform)
 		if c.Problem == "" {
-			line += "as pinned, " + c.Actual
+			line += "verified, " + c.Actual
 		} else {
-			line += "REFUSED: " + c.Problem
+			line += "REJECTED: " + c.Problem
 		}
 		lines = append(lines, render.Clean(line))
 	}
@@ -236,7 +233,7 @@ func verifiedLines(path string, checked []checkedPlugin, unpinned []string) (lin
 		lines = append(lines, "nothing is pinned in "+render.Clean(path))
 	}
 	for _, name := range unpinned {
-		lines = append(lines, fmt.Sprintf("%s: not pinned, so that it does not run; to have it run: dona plugin lock %s", name, name))
+		lines = append(lines, fmt.Sprintf("%s: not pinned and will not run; to enable it, run: dona plugin lock %s", name, name))
 	}
 	return lines
 }

@@ -35,7 +35,7 @@ func pluginDirFailed(err error) error {
 // installPlugin makes the directory when there is none.
 func installPlugin(ctx context.Context, dir, file string, replace bool) (installedPlugin, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return installedPlugin{}, configuration("make the plugin directory: %v", err)
+		return installedPlugin{}, configuration("create the plugin directory: %v", err)
 	}
 	d, err := openPluginDir(dir)
 	if err != nil {

@@ -25,33 +25,32 @@ func (a *app) pluginNewCommand() *cobra.Command {
 	var checkout, module string
 	cmd := &cobra.Command{
 		Use:   "new KIND NAME",
-		Short: "Write a new plugin: a Go module that builds and passes its tests",
-		Long: `Write a new plugin of KIND strategy, analysis or probe into the folder NAME, which
-must not be there yet: a Go module with a program, a conformance test and a
-Makefile. It builds and passes as it is:
+		Short: "Create a Go module for a new plugin",
+		Long: `Create a plugin of KIND strategy, analysis or probe in a new directory NAME. The
+result is a Go module with a working program, a conformance test and a Makefile:
 
   dona plugin new analysis my-check
   cd my-check && make test
 
-The module is built with a folder that has the source of Dodona: --module-dir, or
-else DONA_MODULE_DIR, or else the one whose bin/ this program is in. Its go.mod has
-the folder in a line "replace", and takes over the versions of all other modules.`,
+The module builds against a Dodona source tree: --module-dir, DONA_MODULE_DIR, or the
+checkout whose bin/ contains this program, in that order. Its go.mod points to that
+tree with a "replace" directive and uses the same dependency versions.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := positional("KIND", "NAME")(cmd, args); err != nil {
 				return err
 			}
 			if !slices.Contains(scaffold.Kinds, args[0]) {
-				return usage("KIND is %s: allowed are %s", limits.Quote(args[0]), strings.Join(scaffold.Kinds, ", "))
+				return usage("KIND is %s: must be one of %s", limits.Quote(args[0]), strings.Join(scaffold.Kinds, ", "))
 			}
 			if !pluginName.MatchString(args[1]) {
-				return usage("NAME is %s: allowed are 1 to 63 of a-z, 0-9 and -, beginning with a letter or digit", limits.Quote(args[1]))
+				return usage("NAME is %s: must be 1 to 63 characters from a-z, 0-9 and -, starting with a letter or digit", limits.Quote(args[1]))
 			}
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			o := scaffold.Options{Kind: args[0], Name: args[1], Module: module}
 			if strings.ContainsAny(module, " \t\r\n\"'`()") {
-				return usage("--module is %s: allowed is a module path such as example.com/my-check", limits.Quote(module))
+				return usage("--module is %s: must be a module path such as example.com/my-check", limits.Quote(module))
 			}
 			var err error
 			if o.Checkout, err = a.checkout(checkout); err != nil {
@@ -60,7 +59,7 @@ the folder in a line "replace", and takes over the versions of all other modules
 			files, err := scaffold.Write(o.Name, o)
 			switch {
 			case errors.Is(err, fs.ErrExist):
-				return usage("NAME is %s: %s is there already; choose another name, or move it away", limits.Quote(o.Name), o.Name)
+				return usage("cannot create plugin %s: %s already exists; choose another name or move it", limits.Quote(o.Name), o.Name)
 			case err != nil:
 				return failed("OUTPUT", "plugin new: %v", err)
 			}
@@ -71,7 +70,7 @@ the folder in a line "replace", and takes over the versions of all other modules
 				"build and test it:  cd "+o.Name+" && make test")
 		},
 	}
-	cmd.Flags().StringVar(&checkout, "module-dir", "", "folder with the source of Dodona (default $"+moduleDirVariable+", or the one whose bin/ this program is in)")
+	cmd.Flags().StringVar(&checkout, "module-dir", "", "Dodona source directory (default $"+moduleDirVariable+", or the checkout whose bin/ contains this program)")
 	cmd.Flags().StringVar(&module, "module", "", "path of the new module (default example.com/NAME)")
 	return cmd
 }
@@ -84,7 +83,7 @@ func (a *app) checkout(named string) (string, error) {
 	}
 	if named != "" {
 		if err := scaffold.IsCheckout(named); err != nil {
-			what := "%s is %s: it %v; name the folder of a checkout"
+			what := "%s is %s: the directory %v; specify a Dodona checkout"
 			if said == moduleDirVariable {
 				return "", configuration(what, said, limits.Quote(named), err)
 			}
@@ -98,7 +97,7 @@ func (a *app) checkout(named string) (string, error) {
 	}
 	dir := filepath.Dir(filepath.Dir(self))
 	if err != nil || scaffold.IsCheckout(dir) != nil {
-		return "", configuration("plugin new: no source of Dodona is known: name the folder of a checkout with --module-dir or %s", moduleDirVariable)
+		return "", configuration("plugin new: cannot find the Dodona source tree; set --module-dir or %s", moduleDirVariable)
 	}
 	return dir, nil
 }

@@ -65,7 +65,7 @@ func (s Style) Plugin(p *donav1.PluginStatus, troubles []*donav1.PluginLogLine) 
 		out = append(out, fmt.Sprintf("%-11s %s", row[0], row[1]))
 	}
 	if len(troubles) > 0 {
-		out = append(out, "", "last troubles")
+		out = append(out, "", "recent errors")
 		for _, l := range troubles {
 			out = append(out, s.LogLine(l))
 		}

@@ -91,13 +91,13 @@ func render(name string, o Options) ([]byte, error) {
 	}
 	var b bytes.Buffer
 	if err := t.Execute(&b, o); err != nil {
-		return nil, fmt.Errorf("fill a template: %w", err)
+		return nil, fmt.Errorf("render a template: %w", err)
 	}
 	return b.Bytes(), nil
 }
 
 // ErrNoCheckout means that a folder does not hold the source of this project.
-var ErrNoCheckout = errors.New("has no go.mod of " + Module)
+var ErrNoCheckout = errors.New("has no go.mod for " + Module)
 
 // IsCheckout reports whether a folder holds the source of this project: nil, an
 // error that is ErrNoCheckout, or that of reading it.
@@ -156,7 +156,7 @@ func module(o Options) (mod, sum []byte, err error) {
 		}
 	}
 	_, _ = fmt.Fprintf(&b, "\nrequire %s v0.0.0\n\n", Module)
-	_, _ = fmt.Fprintf(&b, "// Built with this folder. To build with another one: go mod edit -replace %s=DIR\nreplace %s => %s\n\n", Module, Module, quoted(dir))
+	_, _ = fmt.Fprintf(&b, "// To build against another checkout: go mod edit -replace %s=DIR\nreplace %s => %s\n\n", Module, Module, quoted(dir))
 	_, _ = b.WriteString("require (\n")
 	for _, r := range required {
 		_, _ = fmt.Fprintf(&b, "\t%s // indirect\n", r)
