@@ -96,7 +96,7 @@ func TestHiddenArgumentsNeedTheHost(t *testing.T) {
 		cmd.Env = []string{}
 		out, err := cmd.CombinedOutput()
 		var exit *exec.ExitError
-		if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), "for the host itself") {
+		if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), "is an internal argument") {
 			t.Errorf("%v: %v, %s", args, err, out)
 		}
 	}
@@ -172,12 +172,12 @@ func TestConfigurations(t *testing.T) {
 		config map[string]any
 		want   string
 	}{
-		{plugins.KindStrategy, "round-robin", map[string]any{"choices": 2}, "takes no configuration"},
+		{plugins.KindStrategy, "round-robin", map[string]any{"choices": 2}, "accepts no configuration"},
 		{plugins.KindStrategy, "least-connections", map[string]any{"choices": 1}, "/choices"},
 		{plugins.KindStrategy, "least-connections", map[string]any{"choices": 33}, "/choices"},
 		{plugins.KindStrategy, "least-connections", map[string]any{"choices": "2"}, "/choices"},
 		{plugins.KindStrategy, "least-connections", map[string]any{"chioces": 2}, "chioces"},
-		{plugins.KindStrategy, "random", map[string]any{"seed": 1}, "takes no configuration"},
+		{plugins.KindStrategy, "random", map[string]any{"seed": 1}, "accepts no configuration"},
 		{plugins.KindStrategy, "peak-ewma", map[string]any{"choices": 33}, "/choices"},
 		{plugins.KindStrategy, "consistent-hash", map[string]any{"source": "cookie"}, "/source"},
 		{plugins.KindStrategy, "consistent-hash", map[string]any{"source": "attribute"}, "name is empty: set it to the name of the attribute"},
@@ -195,9 +195,9 @@ func TestConfigurations(t *testing.T) {
 		{plugins.KindStrategy, "priority", map[string]any{"tiers": slices.Repeat([]any{[]any{"a"}}, 17)}, "/tiers"},
 		{plugins.KindAnalysis, "prometheus", map[string]any{}, ""},
 		{plugins.KindAnalysis, "prometheus", map[string]any{"numerator": "a", "denominator": "b", "min_denominator": 10}, ""},
-		{plugins.KindAnalysis, "prometheus", map[string]any{"numerator": "a"}, "go together"},
+		{plugins.KindAnalysis, "prometheus", map[string]any{"numerator": "a"}, "must be set together"},
 		{plugins.KindAnalysis, "prometheus", map[string]any{"min_denominator": -1}, "/min_denominator"},
-		{plugins.KindAnalysis, "prometheus", map[string]any{"min_denominator": 1}, "set all three, or not this one"},
+		{plugins.KindAnalysis, "prometheus", map[string]any{"min_denominator": 1}, "requires numerator and denominator"},
 		{plugins.KindAnalysis, "webhook", map[string]any{}, "url"},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x"}, ""},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "file:///etc/passwd"}, "http:// or https://"},
@@ -206,7 +206,7 @@ func TestConfigurations(t *testing.T) {
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x", "method": "PUT"}, "method"},
 		{plugins.KindProbe, "http", map[string]any{}, ""},
 		{plugins.KindProbe, "http", map[string]any{"path": "/healthz", "method": "HEAD", "expect_status": []any{204}, "tls": map[string]any{"server_name": "x", "skip_verify": true}, "allow": []any{"loopback"}}, ""},
-		{plugins.KindProbe, "http", map[string]any{"path": "healthz"}, "begins with one /"},
+		{plugins.KindProbe, "http", map[string]any{"path": "healthz"}, "must start with a single /"},
 		{plugins.KindProbe, "http", map[string]any{"method": "POST"}, "/method"},
 		{plugins.KindProbe, "http", map[string]any{"expect_status": []any{404}}, "/expect_status/0"},
 		{plugins.KindProbe, "http", map[string]any{"tls": map[string]any{"cert": "x"}}, "cert"},

@@ -222,7 +222,7 @@ func TestCrashLoopIsSeen(t *testing.T) {
 	}
 	waits := 0
 	for _, line := range s.log.lines(t, "loops") {
-		if line["@message"] == "plugin is away" && line["next_start_in"] != nil {
+		if line["@message"] == "plugin is unavailable" && line["next_start_in"] != nil {
 			waits++
 		}
 	}

@@ -102,7 +102,7 @@ func TestDeathInACall(t *testing.T) {
 				t.Fatalf("after the restart: %+v, %v", m, err)
 			}
 			crash := waitEvent(t, &seen, plugins.EventCrash)
-			if crash.Exit != tc.exit || crash.Generation != 1 || !strings.Contains(crash.Reason, tc.words) || !strings.HasPrefix(crash.Reason, "the process ended ("+tc.exit+")") || crash.Plugin.Name != "acts" {
+			if crash.Exit != tc.exit || crash.Generation != 1 || !strings.Contains(crash.Reason, tc.words) || !strings.HasPrefix(crash.Reason, "the process exited ("+tc.exit+")") || crash.Plugin.Name != "acts" {
 				t.Errorf("crash event %+v", crash)
 			}
 			if tc.words != "" && len(crash.StderrSHA256) != 64 {

@@ -18,7 +18,7 @@ func TestHostsUnderstandTheVersionBefore(t *testing.T) {
 	if got := protocolsFrom(1); !slices.Equal(got, []int{1}) {
 		t.Errorf("the first host speaks %v", got)
 	}
-	for newest, want := range map[int]string{1: "", 2: "", 3: "plugin speaks plugin protocol 1, the host 3 and 2: upgrade the plugin"} {
+	for newest, want := range map[int]string{1: "", 2: "", 3: "plugin uses protocol 1 but the host supports 3 and 2: upgrade the plugin"} {
 		run, err := os.MkdirTemp("", "x")
 		if err != nil {
 			t.Fatal(err)

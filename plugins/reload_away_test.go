@@ -134,7 +134,7 @@ func TestReloadIsCancellable(t *testing.T) {
 	}
 	eventually(t, h, "why the reload failed", func() bool {
 		s := stateOf(t, h, "acts")
-		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "generation 1 stays: no handshake within 3s")
+		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "keeping generation 1: no handshake within 3s")
 	})
 }
 

@@ -69,15 +69,15 @@ func TestBadVersionLeavesTheOldOneServing(t *testing.T) {
 	first := s.state("upgraded")
 	for _, tc := range []struct{ behaviour, reason string }{
 		{"crash", "attempt 1 failed"},
-		{"wrong-name", "calls itself"},
+		{"wrong-name", "reports the name"},
 		{"new-protocol", "upgrade the host"},
-		{"describe-silent", "Describe not answered"},
+		{"describe-silent", "Describe timed out"},
 		{"health-silent", "no health"},
 		{"deep-schema", "levels"},
 	} {
 		s.catalog.Put(idOf("upgraded"), program(t).File(idOf("upgraded"), tc.behaviour))
 		err := s.Reload(t.Context(), plugins.KindAnalysis, "upgraded")
-		if err == nil || !strings.Contains(err.Error(), tc.reason) || !strings.Contains(err.Error(), "generation 1 stays") {
+		if err == nil || !strings.Contains(err.Error(), tc.reason) || !strings.Contains(err.Error(), "keeping generation 1") {
 			t.Errorf("%s: %v, want %q in it", tc.behaviour, err, tc.reason)
 		}
 		p := s.state("upgraded")

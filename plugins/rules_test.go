@@ -102,7 +102,7 @@ func TestConfigurationIsCheckedByPluginAndSchema(t *testing.T) {
 		{map[string]any{"word": "x", "tmies": 1}, "tmies"},
 		{map[string]any{"word": "x", "times": -1}, "/times"},
 		{map[string]any{"word": "refuse"}, "choose another, with ***"},
-		{map[string]any{"word": strings.Repeat("x", plugins.MaxConfigLen)}, "allowed are at most 65536"},
+		{map[string]any{"word": strings.Repeat("x", plugins.MaxConfigLen)}, "the limit is 65536"},
 	} {
 		err := f.Validate(t.Context(), "acts", config(t, tc.config))
 		var refused *plugins.ConfigError
@@ -113,7 +113,7 @@ func TestConfigurationIsCheckedByPluginAndSchema(t *testing.T) {
 			t.Errorf("%.40v: %v, want %q", fmt.Sprint(tc.config), err, tc.want)
 		}
 	}
-	if err := f.Validate(t.Context(), "env", config(t, map[string]any{"x": 1})); err == nil || !strings.Contains(err.Error(), "takes no configuration") {
+	if err := f.Validate(t.Context(), "env", config(t, map[string]any{"x": 1})); err == nil || !strings.Contains(err.Error(), "accepts no configuration") {
 		t.Errorf("a plugin without configuration: %v", err)
 	}
 	// A call with a bad configuration never reaches the plugin's function.
@@ -129,7 +129,7 @@ func TestConfigurationIsCheckedByPluginAndSchema(t *testing.T) {
 func TestG13RunDirectoryIsRefused(t *testing.T) {
 	o := newOptions(t)
 	o.RunDir = "/tmp/" + strings.Repeat("d", 60)
-	if _, err := plugins.New(o); err == nil || !strings.Contains(err.Error(), "has 65 bytes: allowed are at most 53") {
+	if _, err := plugins.New(o); err == nil || !strings.Contains(err.Error(), "has 65 bytes: the limit is 53") {
 		t.Errorf("long: %v", err)
 	}
 	o.RunDir = "relative"
@@ -141,7 +141,7 @@ func TestG13RunDirectoryIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "allowed is 0700") {
+	if err := h.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "must be 0700") {
 		t.Errorf("open to all: %v", err)
 	}
 }
@@ -169,7 +169,7 @@ func TestFailedReloadKeepsTheOldProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := h.Reload(t.Context(), plugins.KindAnalysis, "acts")
-	if err == nil || !strings.Contains(err.Error(), "refusing to start") || !strings.Contains(err.Error(), "generation 1 stays") {
+	if err == nil || !strings.Contains(err.Error(), "refusing to start") || !strings.Contains(err.Error(), "keeping generation 1") {
 		t.Fatalf("reload: %v", err)
 	}
 	after := stateOf(t, h, "acts")
@@ -237,7 +237,7 @@ func TestUnhealthyIsOutOfUseUntilItIsHealthy(t *testing.T) {
 	if err := h.Reload(t.Context(), plugins.KindAnalysis, "moody"); err == nil || !strings.Contains(err.Error(), "plugin is unhealthy: not today") {
 		t.Errorf("reload: %v", err)
 	}
-	if s := stateOf(t, h, "moody"); s.GetState() != "backoff" || !strings.Contains(s.GetReason(), "stays") {
+	if s := stateOf(t, h, "moody"); s.GetState() != "backoff" || !strings.Contains(s.GetReason(), "keeping generation") {
 		t.Errorf("after a reload that failed: %v", s)
 	}
 	if _, err := analysis.New(h).Evaluate(t.Context(), "moody", req); !errors.Is(err, plugins.ErrAway) {

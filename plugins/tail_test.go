@@ -67,7 +67,7 @@ func TestLogOutlivesTheProcess(t *testing.T) {
 	lines := logOf(t, h, actsID)
 	for _, want := range []plugins.LogLine{
 		{Level: "info", Generation: 1, Text: "plugin is ready version=1.2.3"},
-		{Level: "error", Generation: 1, Text: `plugin ended exit="signal: killed" reason="the process ended"`},
+		{Level: "error", Generation: 1, Text: `plugin exited exit="signal: killed" reason="the process exited"`},
 		{Level: "info", Generation: 2, Text: "plugin is ready"},
 		{Level: "info", Generation: 2, Text: "second life"},
 	} {

@@ -176,7 +176,7 @@ func TestG9EveryAttemptSaysItsOwn(t *testing.T) {
 	until(t, "four failures in the log", nil, func() bool {
 		said = nil
 		for _, line := range s.log.lines(t, "crash") {
-			if line["@message"] == "plugin is away" || line["@message"] == "plugin is quarantined until it is reset" {
+			if line["@message"] == "plugin is unavailable" || line["@message"] == "plugin is quarantined until it is reset" {
 				said = append(said, fmt.Sprint(line["reason"]))
 			}
 		}

@@ -56,7 +56,7 @@ const nodeProbe = "node-http"
 func TestNodeExample(t *testing.T) {
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("%s is not on the PATH", name)
+			t.Skip("missing tool: " + name)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(nodeProbe, "node_modules/@grpc/grpc-js")); err != nil {
@@ -64,7 +64,7 @@ func TestNodeExample(t *testing.T) {
 		defer cancel()
 		out, err := exec.CommandContext(ctx, "npm", "install", "--no-fund", "--no-audit", "--no-package-lock", "--loglevel=error", "--prefix", nodeProbe).CombinedOutput()
 		if err != nil {
-			t.Skipf("npm install: %v: %.200s", err, out)
+			t.Skipf("missing tool: npm (npm install failed: %v: %.200s)", err, out)
 		}
 	}
 	t.Parallel()

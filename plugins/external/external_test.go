@@ -29,7 +29,7 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		filepath.Join(dir, "none"): "no such file or directory; make it, or choose another",
+		filepath.Join(dir, "none"): "no such file or directory; create it or choose another",
 		text:                       "is not a directory",
 	} {
 		if _, err := external.Open(external.Options{Dir: path}); err == nil || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), want) {
@@ -90,7 +90,7 @@ func TestRefused(t *testing.T) {
 	chown := func(rel string) func(string) error {
 		return func(dir string) error {
 			if os.Geteuid() != 0 {
-				t.Skip("only root can give files away")
+				t.Skip("requires root")
 			}
 			return os.Chown(filepath.Join(dir, rel), 12345, -1)
 		}
@@ -103,7 +103,7 @@ func TestRefused(t *testing.T) {
 	}{
 		{"nothing", func(string) error { return nil }, "", ""},
 		{"only its owner can read it", chmod(0o700, file), "", ""},
-		{"missing", instead(file, func(string) error { return nil }), file, "no such file or directory: put the plugin's file there"},
+		{"missing", instead(file, func(string) error { return nil }), file, "no such file or directory; install the plugin"},
 		{"not for this platform", instead("mine/1.0.0/"+platform, func(string) error { return nil }), "mine", "has no <version>/" + platform + "/mine"},
 		{"no such plugin", instead("mine", func(string) error { return nil }), "mine", "has no <version>/" + platform + "/mine"},
 		{"a directory", instead(file, func(path string) error { return os.Mkdir(path, 0o755) }), file, "is a directory"},
@@ -111,7 +111,7 @@ func TestRefused(t *testing.T) {
 		{"a pipe for its folder", instead("mine/1.0.0", func(path string) error { return syscall.Mkfifo(path, 0o755) }), "mine", "has no <version>"},
 		{"a pipe for its name", instead("mine", func(path string) error { return syscall.Mkfifo(path, 0o755) }), "mine", "has no <version>"},
 		{"not executable", chmod(0o644, file), file, "is not executable: run chmod +x on it"},
-		{"the group can write", chmod(0o775, file), file, "has mode 0775, so that others can change what runs: expected is that only its owner can write; run chmod go-w on it"},
+		{"the group can write", chmod(0o775, file), file, "has mode 0775 and is writable by group or others; run chmod go-w on it"},
 		{"all can write", chmod(0o757, file), file, "has mode 0757"},
 		{"all can write the version", chmod(0o777, "mine/1.0.0"), "mine/1.0.0", "has mode 0777"},
 		{"all can write the platform", chmod(0o777, "mine/1.0.0/"+platform), "mine/1.0.0/" + platform, "has mode 0777"},
@@ -121,8 +121,8 @@ func TestRefused(t *testing.T) {
 		{"setgid", chmod(os.ModeSetgid|0o755, file), file, "is setuid or setgid"},
 		{"of another user", chown(file), file, "belongs to user 12345"},
 		{"folder of another user", chown("mine/1.0.0"), "mine/1.0.0", "belongs to user 12345"},
-		{"a link out", link(file, good), file, "is a symbolic link to " + good + ": allowed are relative ones"},
-		{"a relative link out", link(file, "../../../../"+filepath.Base(outside)+"/good"), file, "leads out of the plugin directory"},
+		{"a link out", link(file, good), file, "is a symbolic link to " + good + ": links must be relative"},
+		{"a relative link out", link(file, "../../../../"+filepath.Base(outside)+"/good"), file, "points outside the plugin directory"},
 		{"a folder that is a link out", link("mine/1.0.0/"+platform, outside), "mine/1.0.0/" + platform, "is a symbolic link to"},
 		{"a name that is a link out", func(dir string) error {
 			if err := os.Rename(filepath.Join(dir, "mine"), filepath.Join(outside, "moved")); err != nil {
@@ -137,7 +137,7 @@ func TestRefused(t *testing.T) {
 				return err
 			}
 			return os.Symlink("../../build", filepath.Join(dir, file))
-		}, "mine/build", "a script runs with its folder, so that it has to be there itself"},
+		}, "mine/build", "a script must be stored inside its own plugin directory"},
 		{"a link inside its folder", func(dir string) error {
 			if err := os.Rename(filepath.Join(dir, file), filepath.Join(dir, file+".sh")); err != nil {
 				return err
@@ -145,7 +145,7 @@ func TestRefused(t *testing.T) {
 			return os.Symlink("mine.sh", filepath.Join(dir, file))
 		}, "", ""},
 		{"a link out of its folder beside it", func(dir string) error { return os.Symlink(good, filepath.Join(dir, file+".lib")) },
-			"mine/1.0.0/" + platform, "mine.lib is a symbolic link to \"" + good + "\": allowed are those that lead to something in the plugin's folder"},
+			"mine/1.0.0/" + platform, "mine.lib is a symbolic link to \"" + good + "\": the target must exist inside the plugin's directory"},
 		{"a file that all can write beside it", func(dir string) error {
 			return errors.Join(os.WriteFile(filepath.Join(dir, file+".lib"), nil, 0o644), os.Chmod(filepath.Join(dir, file+".lib"), 0o666))
 		}, file + ".lib", "has mode 0666"},
@@ -202,7 +202,7 @@ func TestRefused(t *testing.T) {
 func TestNamesThatCannotBe(t *testing.T) {
 	d := open(t, t.TempDir())
 	for _, name := range []string{"", "..", "../x", "a/b", "A", "-x", strings.Repeat("a", 64), "x\x00"} {
-		if _, err := d.Find(analysisID(name)); err == nil || !strings.Contains(err.Error(), "allowed are 1 to 63") {
+		if _, err := d.Find(analysisID(name)); err == nil || !strings.Contains(err.Error(), "must be 1 to 63") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
@@ -219,15 +219,15 @@ func TestKinds(t *testing.T) {
 	script(t, dir, "named", "1.0.0", "#!/bin/sh\nexit 1\n")
 	script(t, dir, "future", "1.0.0", "#!/bin/sh\necho '{\"name\":\"future\",\"kind\":\"KIND_ANALYSIS\",\"later\":{\"x\":[1]}}'\n")
 	unknown := map[string]struct{ text, want string }{
-		"fails":    {"#!/bin/sh\necho first >&2\necho 'no licence' >&2\nexit 3\n", "it ended with exit code 3; it said: no licence"},
-		"silent":   {"#!/bin/sh\n", "is not a description in JSON"},
-		"talks":    {"#!/bin/sh\necho hello\n", "is not a description in JSON"},
-		"none":     {says("none", pluginv1.Kind_KIND_UNSPECIFIED), "of kind unspecified: this host runs strategy, analysis and probe"},
-		"renamed":  {says("other", kindAnalysis), `it calls itself "other": its file and folder must have its name`},
-		"floods":   {"#!/bin/sh\nhead -c 70000 /dev/zero\nsleep 600\n", "writes more than 65536 bytes"},
-		"hangs":    {"#!/bin/sh\necho $$ >" + mark + "\nsleep 600 &\necho $! >>" + mark + "\nwait\n", "has not ended within 2s"},
-		"plain":    {"echo no first line\n", "exec format error: it is neither a program for linux/"},
-		"homeless": {"#!/nonexistent/interpreter\n", `its interpreter "/nonexistent/interpreter" is not there`},
+		"fails":    {"#!/bin/sh\necho first >&2\necho 'no licence' >&2\nexit 3\n", "--describe exited with exit code 3; last output: no licence"},
+		"silent":   {"#!/bin/sh\n", "is not a JSON plugin description"},
+		"talks":    {"#!/bin/sh\necho hello\n", "is not a JSON plugin description"},
+		"none":     {says("none", pluginv1.Kind_KIND_UNSPECIFIED), "reports kind unspecified: this host supports strategy, analysis and probe"},
+		"renamed":  {says("other", kindAnalysis), `reports the name "other": the file and directory names must match it`},
+		"floods":   {"#!/bin/sh\nhead -c 70000 /dev/zero\nsleep 600\n", "more than 65536 bytes written"},
+		"hangs":    {"#!/bin/sh\necho $$ >" + mark + "\nsleep 600 &\necho $! >>" + mark + "\nwait\n", "timed out after 2s"},
+		"plain":    {"echo no first line\n", "exec format error: not a linux/"},
+		"homeless": {"#!/nonexistent/interpreter\n", `interpreter "/nonexistent/interpreter" not found`},
 	}
 	for name, u := range unknown {
 		script(t, dir, name, "1.0.0", u.text)

@@ -181,14 +181,14 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 		"is not executable":             func(path string) error { return os.WriteFile(path, []byte("text\n"), 0o644) },
 		"is a directory":                func(path string) error { return os.Mkdir(path, 0o755) },
 		"no such file":                  func(string) error { return nil },
-		`its interpreter "/nonexistent`: func(path string) error { return os.WriteFile(path, []byte("#!/nonexistent\n"), 0o755) },
+		`interpreter "/nonexistent`: func(path string) error { return os.WriteFile(path, []byte("#!/nonexistent\n"), 0o755) },
 	} {
 		path := place(t, h.dir, "analysis-up", "2.0.0")
 		if err := put(path); err != nil {
 			t.Fatal(err)
 		}
 		err := h.Reload(t.Context(), plugins.KindAnalysis, "analysis-up")
-		if err == nil || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "generation 2 stays") {
+		if err == nil || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "keeping generation 2") {
 			t.Errorf("reload: %v, want %q", err, name)
 		}
 		s := h.status(plugins.KindAnalysis, "analysis-up")
@@ -233,9 +233,9 @@ func TestFilesThatAreNoPlugins(t *testing.T) {
 	}{
 		{"missing", func(string) error { return nil }, "no such file or directory"},
 		{"not-executable", write(elf, 0o644), "is not executable: run chmod +x on it"},
-		{"wrong-machine", write(foreign, 0o755), "exec format error: it is neither a program for"},
+		{"wrong-machine", write(foreign, 0o755), "exec format error: not a"},
 		{"no-first-line", write([]byte("echo '{}'\n"), 0o755), "exec format error"},
-		{"no-interpreter", write([]byte("#!/nonexistent/python3\n"), 0o755), `its interpreter "/nonexistent/python3" is not there`},
+		{"no-interpreter", write([]byte("#!/nonexistent/python3\n"), 0o755), `interpreter "/nonexistent/python3" not found`},
 		{"directory", func(path string) error { return os.Mkdir(path, 0o755) }, "is a directory"},
 		{"open-to-all", func(path string) error { return errors.Join(write(elf, 0o755)(path), os.Chmod(path, 0o777)) }, "has mode 0777"},
 	} {
@@ -328,14 +328,14 @@ func TestOverrideOfABuiltin(t *testing.T) {
 	if s := h.status(plugins.KindAnalysis, "analysis-mine"); s.GetSource() != "file" || h.version("analysis-mine") != "1.0.0" {
 		t.Errorf("status %v", s)
 	}
-	if ev := h.event(plugins.EventStart, "analysis-mine"); ev.Reason != path+" runs in place of the built-in: override_builtin is true" || ev.Digest == "" {
+	if ev := h.event(plugins.EventStart, "analysis-mine"); ev.Reason != path+" overrides the built-in: override_builtin is true" || ev.Digest == "" {
 		t.Errorf("event %+v", ev)
 	}
 }
 
 func TestOverrideIsChecked(t *testing.T) {
 	for name, o := range map[string]plugins.Options{
-		"there is no built-in of this name": {Catalog: open(t, t.TempDir(), analysisID("analysis-x")), Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-x"): {OverrideBuiltin: true}}},
+		"no built-in has this name": {Catalog: open(t, t.TempDir(), analysisID("analysis-x")), Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-x"): {OverrideBuiltin: true}}},
 		"set plugins.dir":                   {Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-mine"): {OverrideBuiltin: true}}},
 	} {
 		o.Builtins, o.RunDir = builtins(), "/tmp/x"

@@ -160,7 +160,7 @@ func TestTheDirectoryIsHeld(t *testing.T) {
 	must(t, syscall.Flock(int(held.Fd()), syscall.LOCK_EX))
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := d.Pin(ctx, plugins.RunAlone); err == nil || !strings.Contains(err.Error(), "is being changed by somebody else") {
+	if _, err := d.Pin(ctx, plugins.RunAlone); err == nil || !strings.Contains(err.Error(), "is locked by another process") {
 		t.Errorf("pinned: %v", err)
 	}
 	must(t, held.Close())
@@ -180,9 +180,9 @@ func TestInstallErrorsNameTheFile(t *testing.T) {
 	must(t, os.MkdirAll(scripts, 0o755))
 	must(t, os.WriteFile(filepath.Join(scripts, "scripts"), []byte("hello\n"), 0o644))
 	for file, want := range map[string]string{
-		text:    text + " is not installed: " + text + " is not executable: run chmod +x on it",
-		folder:  folder + " is a folder without a script folder in it: name the plugin's file, or the folder of its script",
-		scripts: scripts + " is not installed: " + scripts + "/scripts is not executable: run chmod +x on it",
+		text:    "cannot install " + text + ": " + text + " is not executable: run chmod +x on it",
+		folder:  folder + " is a directory without a script named folder; specify the plugin executable or script directory",
+		scripts: "cannot install " + scripts + ": " + scripts + "/scripts is not executable: run chmod +x on it",
 	} {
 		if _, err := openPinned(t, dir).Install(t.Context(), plugins.RunAlone, file, false); err == nil || err.Error() != want {
 			t.Errorf("got  %v\nwant %s", err, want)

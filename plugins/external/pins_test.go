@@ -82,15 +82,15 @@ func TestPinnedIsRejected(t *testing.T) {
 		change func(t *testing.T, dir, digest string)
 		want   []string
 	}{
-		{"unpinned", func(t *testing.T, dir, _ string) { write(t, dir) }, []string{name + " is not in ", "does not run", "dona plugin lock " + name}},
-		{"no lock", func(t *testing.T, dir, _ string) { must(t, os.Remove(filepath.Join(dir, lock.Name))) }, []string{name + " is not in "}},
+		{"unpinned", func(t *testing.T, dir, _ string) { write(t, dir) }, []string{name + " is not pinned in ", "review it", "dona plugin lock " + name}},
+		{"no lock", func(t *testing.T, dir, _ string) { must(t, os.Remove(filepath.Join(dir, lock.Name))) }, []string{name + " is not pinned in "}},
 		{"wrong digest", func(t *testing.T, dir, _ string) {
 			write(t, dir, lock.Entry{Name: name, Version: "1.0.0", Kind: "analysis", Platforms: map[string]string{platform: wrong}})
 		}, []string{"has the digest sha256:", "expected " + wrong, "plugins.lock pins for 1.0.0", "dona plugin lock " + name}},
 		{"changed file", func(t *testing.T, dir, digest string) { stamp(t, filepath.Join(dir, rel), name, "1.0.0", "x") },
 			[]string{"has the digest sha256:", "expected DIGEST"}},
 		{"the file is writable by all", func(t *testing.T, dir, _ string) { must(t, os.Chmod(filepath.Join(dir, rel), 0o777)) },
-			[]string{rel + " has mode 0777", "expected is that only its owner can write", "chmod go-w"}},
+			[]string{rel + " has mode 0777", "is writable by group or others", "chmod go-w"}},
 		{"a parent is writable by the group", func(t *testing.T, dir, _ string) { must(t, os.Chmod(filepath.Join(dir, name), 0o775)) },
 			[]string{name + " has mode 0775", "chmod go-w"}},
 		{"the directory is writable by all", func(t *testing.T, dir, _ string) { must(t, os.Chmod(dir, 0o777)) }, []string{" has mode 0777", "chmod go-w"}},
@@ -100,7 +100,7 @@ func TestPinnedIsRejected(t *testing.T) {
 			out := filepath.Join(t.TempDir(), "out")
 			must(t, os.Rename(filepath.Join(dir, rel), out))
 			must(t, os.Symlink(out, filepath.Join(dir, rel)))
-		}, []string{"is a symbolic link to ", "allowed are relative ones that stay within", "put the file itself there"}},
+		}, []string{"is a symbolic link to ", "links must be relative and stay within", "replace the link with its target"}},
 		{"a link for the lock", func(t *testing.T, dir, _ string) {
 			out := filepath.Join(t.TempDir(), "out")
 			must(t, os.Rename(filepath.Join(dir, lock.Name), out))
@@ -108,7 +108,7 @@ func TestPinnedIsRejected(t *testing.T) {
 		}, []string{"plugins.lock is not a regular file"}},
 		{"setuid", func(t *testing.T, dir, _ string) { must(t, os.Chmod(filepath.Join(dir, rel), os.ModeSetuid|0o755)) },
 			[]string{rel + " is setuid or setgid", "chmod ug-s"}},
-		{"missing", func(t *testing.T, dir, _ string) { must(t, os.Remove(filepath.Join(dir, rel))) }, []string{rel + ": no such file or directory: put the plugin's file there"}},
+		{"missing", func(t *testing.T, dir, _ string) { must(t, os.Remove(filepath.Join(dir, rel))) }, []string{rel + ": no such file or directory; install the plugin"}},
 		{"another kind", func(t *testing.T, dir, digest string) {
 			write(t, dir, lock.Entry{Name: name, Version: "1.0.0", Kind: "probe", Platforms: map[string]string{platform: digest}})
 		}, []string{"has kind probe in ", "expected analysis"}},
@@ -122,7 +122,7 @@ func TestPinnedIsRejected(t *testing.T) {
 			path := filepath.Join(dir, rel)
 			stamp(t, path, name, "0.9.9", "")
 			write(t, dir, lock.Entry{Name: name, Version: "1.0.0", Kind: "analysis", Platforms: map[string]string{platform: fileDigest(t, path)}})
-		}, []string{"calls itself version 0.9.9: expected 1.0.0, the version that is pinned"}},
+		}, []string{"reports version 0.9.9: expected the pinned version 1.0.0"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -304,7 +304,7 @@ func TestSwappingAllTheTime(t *testing.T) {
 		switch err := h.Reload(t.Context(), plugins.KindAnalysis, name); {
 		case err == nil:
 			started++
-		case !strings.Contains(err.Error(), "has the digest") && !strings.Contains(err.Error(), "was replaced while") && !strings.Contains(err.Error(), "no such file"):
+		case !strings.Contains(err.Error(), "has the digest") && !strings.Contains(err.Error(), "was replaced during") && !strings.Contains(err.Error(), "no such file"):
 			t.Errorf("%v", err)
 		}
 	}
@@ -360,12 +360,12 @@ func TestLockChangesWhileItServes(t *testing.T) {
 	write(t, dir, lock.Entry{Name: name, Version: "3.0.0", Kind: "analysis", Platforms: map[string]string{platform: fileDigest(t, place(t, dir, name, "3.0.0"))}})
 	until(t, "the failed reload to be told", func() bool {
 		s := h.status(plugins.KindAnalysis, name)
-		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "stays") && strings.Contains(s.GetReason(), "calls itself version 2.9.9")
+		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "keeping generation") && strings.Contains(s.GetReason(), "reports version 2.9.9")
 	})
 	must(t, os.WriteFile(filepath.Join(dir, lock.Name), []byte("- {\n"), 0o600))
 	until(t, "the broken lock to be told", func() bool {
 		s := h.status(plugins.KindAnalysis, name)
-		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "at its next start it would be refused: ") && strings.Contains(s.GetReason(), "is not YAML")
+		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "will be rejected at its next start: ") && strings.Contains(s.GetReason(), "is not YAML")
 	})
 	cancel()
 	callers.Wait()

@@ -105,13 +105,13 @@ func TestRestricted(t *testing.T) {
 // A set-user-ID program that a restricted plugin runs stays what the plugin is.
 func TestRestrictedGainsNoPrivileges(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can make a program set-user-ID to somebody else")
+		t.Skip("requires root")
 	}
 	// Somebody else's id, because root cannot gain any: what counts is that it changes.
 	dir, outside := t.TempDir(), t.TempDir()
 	id, err := os.ReadFile("/usr/bin/id")
 	if err != nil {
-		t.Skip("there is no id to run: ", err)
+		t.Skip("missing tool: id")
 	}
 	program := filepath.Join("/usr/local/bin", "dona-test-id-"+filepath.Base(filepath.Dir(outside)))
 	must(t, os.WriteFile(program, id, 0o755)) // where a restricted plugin may run programs
@@ -167,7 +167,7 @@ func TestRestrictedKinds(t *testing.T) {
 		t.Errorf("the built-in has %s", text)
 	}
 	until(t, "the one that cannot be run to be rejected", func() bool { return h.status(plugins.KindAnalysis, "analysis-none").GetState() == "rejected" })
-	if s := h.status(plugins.KindAnalysis, "analysis-none"); !strings.Contains(s.GetReason(), "cannot be started restricted") || !strings.Contains(s.GetReason(), "no such file or directory") {
+	if s := h.status(plugins.KindAnalysis, "analysis-none"); !strings.Contains(s.GetReason(), "cannot start the plugin in restricted mode") || !strings.Contains(s.GetReason(), "no such file or directory") {
 		t.Errorf("status %v", s)
 	}
 }

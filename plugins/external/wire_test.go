@@ -117,9 +117,9 @@ func TestOtherWireVersionsAreRefused(t *testing.T) {
 	t.Parallel()
 	dir, put := t.TempDir(), first(t)
 	for version, want := range map[int]string{
-		2: "plugin speaks plugin protocol 2, the host 1: upgrade the host",
-		9: "plugin speaks plugin protocol 9, the host 1: upgrade the host",
-		0: "plugin speaks plugin protocol 0, the host 1: upgrade the plugin",
+		2: "plugin uses protocol 2 but the host supports 1: upgrade the host",
+		9: "plugin uses protocol 9 but the host supports 1: upgrade the host",
+		0: "plugin uses protocol 0 but the host supports 1: upgrade the plugin",
 	} {
 		name := fmt.Sprint("analysis-", version)
 		path := place(t, dir, name, "1.0.0")

@@ -208,10 +208,10 @@ func TestTreeIsRefused(t *testing.T) {
 			// By words it stays inside, by where the links lead it does not.
 			return errors.Join(os.Symlink("../..", filepath.Join(dir, "lib", "deep", "up")), os.Symlink("lib/deep/up/../../"+filepath.Base(filepath.Dir(outside)), filepath.Join(dir, "out")))
 		}, "out is a symbolic link to"},
-		"link to nothing": {func(dir string) error { return os.Symlink("nothing", filepath.Join(dir, "out")) }, "allowed are those that lead to something"},
+		"link to nothing": {func(dir string) error { return os.Symlink("nothing", filepath.Join(dir, "out")) }, "the target must exist inside"},
 		"pipe":            {func(dir string) error { return unix.Mkfifo(filepath.Join(dir, "pipe"), 0o600) }, "pipe is not a regular file"},
 		"line break":      {func(dir string) error { return os.WriteFile(filepath.Join(dir, "a\nb"), nil, 0o600) }, "without control characters"},
-		"no text":         {func(dir string) error { return os.WriteFile(filepath.Join(dir, "a\xff"), nil, 0o600) }, "it has to be text"},
+		"no text":         {func(dir string) error { return os.WriteFile(filepath.Join(dir, "a\xff"), nil, 0o600) }, "must be UTF-8"},
 		"checked":         {func(dir string) error { return os.WriteFile(filepath.Join(dir, "bad"), nil, 0o600) }, "bad is bad"},
 	} {
 		dir := folder(t)
@@ -237,7 +237,7 @@ func TestRemoveWithoutRoot(t *testing.T) {
 	if os.Geteuid() == 0 {
 		setpriv, err := exec.LookPath("setpriv")
 		if err != nil {
-			t.Skip("root removes everything, and there is no setpriv to be somebody else")
+			t.Skip("missing tool: setpriv")
 		}
 		self, err := os.Executable()
 		must(t, err)

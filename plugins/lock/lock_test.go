@@ -54,7 +54,7 @@ func TestNothingBadIsWritten(t *testing.T) {
 	if err := Write(path, &Lock{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := Write(path, (&Lock{}).With(entry("A", "1.0.0"))); err == nil || !strings.Contains(err.Error(), "nothing was written") {
+	if err := Write(path, (&Lock{}).With(entry("A", "1.0.0"))); err == nil || !strings.Contains(err.Error(), "lock file not written") {
 		t.Errorf("%v", err)
 	}
 	if text, err := os.ReadFile(path); err != nil || !bytes.Equal(text, (&Lock{}).Format()) {
@@ -72,31 +72,31 @@ func TestRefusedWithPlaceAndCure(t *testing.T) {
 	}
 	change := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	for name, tc := range map[string]struct{ text, want string }{
-		"empty":            {"", "l: is empty: a lock without plugins is []"},
+		"empty":            {"", "l: is empty: use [] for a lock file without plugins"},
 		"no YAML":          {"- {", "l: is not YAML: "},
 		"two documents":    {good + "---\n[]\n", "l: has more than one document"},
 		"no list":          {"name: mine\n", "l:1:1: is not a list of plugins"},
-		"no mapping":       {"- mine\n", "l:1:3: a plugin is a mapping with name, version, kind, platforms"},
-		"unknown key":      {good + "  digest: x\n", `l:6:3: "digest" is not known here: allowed are name, version, kind, platforms`},
-		"twice a key":      {good + "  kind: probe\n", `l:6:3: "kind" is there a second time`},
-		"twice a plugin":   {good + strings.Replace(good, "1.0.0", "2.0.0", 1), "l:6:3: plugin mine is there a second time, first in line 1: one version"},
-		"name":             {change("mine", "../x"), `l:1:9: name is "../x": allowed is 1 to 63 of a-z, 0-9 and -`},
-		"version":          {change("1.0.0", "latest"), `l:2:12: version is "latest": allowed is a semantic version`},
-		"kind":             {change("probe", "unknown"), `l:3:9: kind is "unknown": allowed is strategy, analysis, probe`},
+		"no mapping":       {"- mine\n", "l:1:3: a plugin entry must be a mapping with name, version, kind, platforms"},
+		"unknown key":      {good + "  digest: x\n", `l:6:3: unknown key "digest": valid keys are name, version, kind, platforms`},
+		"twice a key":      {good + "  kind: probe\n", `l:6:3: duplicate key "kind"`},
+		"twice a plugin":   {good + strings.Replace(good, "1.0.0", "2.0.0", 1), "l:6:3: duplicate plugin mine, first listed on line 1: only one version"},
+		"name":             {change("mine", "../x"), `l:1:9: name is "../x": must be 1 to 63 characters from a-z, 0-9 and -`},
+		"version":          {change("1.0.0", "latest"), `l:2:12: version is "latest": must be a semantic version`},
+		"kind":             {change("probe", "unknown"), `l:3:9: kind is "unknown": must be strategy, analysis, probe`},
 		"kind is a list":   {change("probe", "[probe]"), `l:3:9: kind is not a single value`},
-		"no kind":          {change("  kind: probe\n", ""), `l:1:3: kind is missing: allowed is strategy, analysis, probe`},
+		"no kind":          {change("  kind: probe\n", ""), `l:1:3: kind is missing: must be strategy, analysis, probe`},
 		"no platforms":     {"- name: mine\n  version: 1.0.0\n  kind: probe\n", `l:1:3: platforms is missing`},
 		"empty platforms":  {"- name: mine\n  version: 1.0.0\n  kind: probe\n  platforms: {}\n", `l:4:14: platforms is empty`},
-		"platform":         {change("linux_amd64", "linux/amd64"), `l:5:5: "linux/amd64" is no platform: allowed is <os>_<arch>`},
-		"digest":           {change(sum, "sha256:0A"), `l:5:18: linux_amd64 has the digest "sha256:0A": allowed is sha256: and 64 of`},
-		"digest in caps":   {change(sum, strings.ToUpper(sum)), `allowed is sha256: and 64 of 0-9 and a-f`},
-		"digest with more": {change(sum, "\""+sum+"\\n\""), `allowed is sha256: and 64 of 0-9 and a-f`},
+		"platform":         {change("linux_amd64", "linux/amd64"), `l:5:5: invalid platform "linux/amd64": must be <os>_<arch>`},
+		"digest":           {change(sum, "sha256:0A"), `l:5:18: linux_amd64 has the digest "sha256:0A": must be sha256: followed by 64`},
+		"digest in caps":   {change(sum, strings.ToUpper(sum)), `must be sha256: followed by 64 lowercase hex digits`},
+		"digest with more": {change(sum, "\""+sum+"\\n\""), `must be sha256: followed by 64 lowercase hex digits`},
 		"anchor":           {change("probe", "&a probe"), `l:3:9: kind is not a single value`},
-		"alias":            {"- &a {name: mine, version: 1.0.0, kind: probe, platforms: {linux_amd64: " + sum + "}}\n- *a\n", `l:1:3: a plugin is a mapping`},
+		"alias":            {"- &a {name: mine, version: 1.0.0, kind: probe, platforms: {linux_amd64: " + sum + "}}\n- *a\n", `l:1:3: a plugin entry must be a mapping`},
 		"tag":              {change("probe", "!!str probe"), `l:3:9: kind is not a single value`},
 		"null":             {"~\n", "l:1:1: is not a list"},
-		"too long":         {good + "#" + strings.Repeat("x", MaxSize), "allowed are at most 1048576"},
-		"too many":         {strings.Repeat("- {}\n", MaxEntries+1), "l:1:1: has 257 plugins: allowed are at most 256"},
+		"too long":         {good + "#" + strings.Repeat("x", MaxSize), "the limit is 1048576"},
+		"too many":         {strings.Repeat("- {}\n", MaxEntries+1), "l:1:1: has 257 plugins: the limit is 256"},
 	} {
 		_, err := Parse("l", []byte(tc.text))
 		var bad *Error

@@ -49,19 +49,19 @@ var deliberate = []struct {
 	{"describe", "fickle", "analysis", "asked at"},
 	{"configure", "configure-once", "analysis", "this instance exists"},
 	{"unknown-field", "raw", "analysis", "was accepted"},
-	{"deadline", "deaf", "analysis", "went on in the plugin"},
+	{"deadline", "deaf", "analysis", "kept running in the plugin"},
 	{"concurrency", "crowded", "analysis", "concurrent map writes"},
 	{"inputs", "trusting", "analysis", "panic"},
 	{"inputs", "raw", "analysis", "15 MB"}, // the default limit is 4 MiB
-	{"panic", "fragile", "analysis", "ended with exit code 2; it said: "},
+	{"panic", "fragile", "analysis", "exited with exit code 2; last output: "},
 	{"drain", "raw", "analysis", "a call after Drain"},
-	{"sigterm", "stubborn", "analysis", "it lives"},
-	{"sigterm", "parent", "analysis", "processes of its own running"},
-	{"lifeline", "stubborn", "analysis", "it lives"},
+	{"sigterm", "stubborn", "analysis", "is still running"},
+	{"sigterm", "parent", "analysis", "child processes running"},
+	{"lifeline", "stubborn", "analysis", "is still running"},
 	{"logs", "bombs", "analysis", "@level"},
 	{"logs", "chatty", "analysis", "measuring"},
 	{"leaks", "leaky", "analysis", "MiB"},
-	{"plan", "dice", "strategy", "asked again"},
+	{"plan", "dice", "strategy", "on a repeated call"},
 	{"no-late-success", "optimist", "probe", "SUCCESS after"},
 	{"no-data-no-pass", "passes", "analysis", "looks good"},
 }
@@ -177,8 +177,8 @@ func TestReport(t *testing.T) {
 	}}
 	want := `pass  start               1.0s  it starts
 FAIL  logs                1.0s  it logs
-        seen: a ` + "\x1b" + ` line <x>
-        do:   log
+        got: a ` + "\x1b" + ` line <x>
+        fix: log
 skip  leaks                     not here
 probe/x 1.0.0: 1 passed, 1 failed, 1 skipped in 2.0s`
 	if got := strings.Join(r.Lines(), "\n"); got != want {

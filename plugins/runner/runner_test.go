@@ -167,7 +167,7 @@ func TestFolderIsGone(t *testing.T) {
 	p := runner.New(runner.Config{Name: "late", Path: "/bin/sh", Dir: dir}, nil)
 	err := p.Start(t.Context())
 	var refused *runner.StartError
-	if !errors.As(err, &refused) || refused.Permanent() || !strings.Contains(err.Error(), "the folder "+dir+" that it was to run in is not there") {
+	if !errors.As(err, &refused) || refused.Permanent() || !strings.Contains(err.Error(), "working directory "+dir+" does not exist") {
 		t.Errorf("error %v", err)
 	}
 	<-p.Done()
@@ -185,7 +185,7 @@ func TestFolderGoesLater(t *testing.T) {
 		t.Fatal(rm)
 	}
 	var refused *runner.StartError
-	if !errors.As(err, &refused) || !refused.Permanent() || strings.Contains(err.Error(), "to run in") {
+	if !errors.As(err, &refused) || !refused.Permanent() || strings.Contains(err.Error(), "working directory") {
 		t.Errorf("error %v", err)
 	}
 	<-p.Done()
@@ -200,10 +200,10 @@ func TestFilesThatCannotBeRun(t *testing.T) {
 		mode    os.FileMode
 		want    string
 	}{
-		"text":     {"echo hello\n", 0o755, "exec format error: it is neither a program for " + runtime.GOOS + "/" + runtime.GOARCH + " nor a script that begins with #!"},
+		"text":     {"echo hello\n", 0o755, "exec format error: not a " + runtime.GOOS + "/" + runtime.GOARCH + " executable or a script starting with #!"},
 		"foreign":  {string(elf), 0o755, "exec format error"},
-		"script":   {"#!/nonexistent/sh -e\necho\n", 0o755, `its interpreter "/nonexistent/sh" is not there`},
-		"data":     {"#!/bin/sh\n", 0o644, "permission denied: it must be an executable file"},
+		"script":   {"#!/nonexistent/sh -e\necho\n", 0o755, `interpreter "/nonexistent/sh" not found`},
+		"data":     {"#!/bin/sh\n", 0o644, "permission denied: the file must be executable"},
 		"a folder": {"", 0, "permission denied"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -292,7 +292,7 @@ func TestByHand(t *testing.T) {
 		return string(out), cmd.ProcessState.ExitCode()
 	}
 	out, code := run("serve")
-	if code != 2 || !strings.Contains(out, "this is the analysis plugin echo of Dodona") {
+	if code != 2 || !strings.Contains(out, "This is the Dodona analysis plugin echo") {
 		t.Errorf("without the host: %d %s", code, out)
 	}
 	out, code = run("serve", "--describe")

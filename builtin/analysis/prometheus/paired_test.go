@@ -59,12 +59,12 @@ func TestPairedAnswers(t *testing.T) {
 		{name: "denominator +Inf", numerator: good, denominator: half{body: vector("+Inf")}, want: "MISSING denominator: nan: the value is +Inf"},
 		{name: "denominator -Inf", numerator: good, denominator: half{body: vector("-Inf")}, want: "MISSING denominator: nan: the value is -Inf"},
 		{name: "denominator ambiguous", numerator: good, denominator: half{body: two}, want: "MISSING denominator: ambiguous 2"},
-		{name: "denominator a histogram", numerator: good, denominator: half{body: histogram}, want: "MISSING denominator: type: the answer is a histogram"},
+		{name: "denominator a histogram", numerator: good, denominator: half{body: histogram}, want: "MISSING denominator: type: the result is a histogram"},
 		{name: "denominator a string", numerator: good, denominator: half{body: strings.Replace(scalar("50"), "scalar", "string", 1)}, want: "MISSING denominator: type"},
 		{name: "denominator a matrix", numerator: good, denominator: half{body: strings.Replace(nothing, "vector", "matrix", 1)}, want: "MISSING denominator: type"},
 		{name: "denominator partial", numerator: good, denominator: half{body: partial}, want: "MISSING denominator: partial: 1 warnings"},
-		{name: "denominator fails", numerator: good, denominator: half{body: vector("50"), status: 500}, want: "MISSING denominator: unreachable: the server answered 500"},
-		{name: "denominator elsewhere", numerator: good, denominator: half{moved: true}, want: "MISSING denominator: unreachable: it redirects to another host"},
+		{name: "denominator fails", numerator: good, denominator: half{body: vector("50"), status: 500}, want: "MISSING denominator: unreachable: the server returned 500"},
+		{name: "denominator elsewhere", numerator: good, denominator: half{moved: true}, want: "MISSING denominator: unreachable: redirect to another host is not allowed"},
 		{name: "denominator a page", numerator: good, denominator: half{body: "<html>"}, want: "MISSING denominator: bad body"},
 		{name: "denominator too long", numerator: good, denominator: half{body: vector("50") + strings.Repeat(" ", 1<<20)}, want: "MISSING denominator: bad body: more than"},
 
@@ -72,14 +72,14 @@ func TestPairedAnswers(t *testing.T) {
 		{name: "numerator +Inf", numerator: half{body: vector("+Inf")}, denominator: good, want: "BREACH +Inf"},
 		{name: "numerator -Inf", numerator: half{body: vector("-Inf")}, denominator: good, want: "MISSING nan: the value is -Inf"},
 		{name: "numerator ambiguous", numerator: half{body: two}, denominator: good, want: "MISSING numerator: ambiguous 2"},
-		{name: "numerator a histogram", numerator: half{body: histogram}, denominator: good, want: "MISSING numerator: type: the answer is a histogram"},
+		{name: "numerator a histogram", numerator: half{body: histogram}, denominator: good, want: "MISSING numerator: type: the result is a histogram"},
 		{name: "numerator a string", numerator: half{body: strings.Replace(scalar("5"), "scalar", "string", 1)}, denominator: good, want: "MISSING numerator: type"},
 		{name: "numerator an empty matrix", numerator: half{body: strings.Replace(nothing, "vector", "matrix", 1)}, denominator: good, want: "MISSING numerator: type"},
 		{name: "numerator null", numerator: half{body: strings.Replace(nothing, "[]", "null", 1)}, denominator: good, want: "MISSING numerator: bad body"},
 		{name: "numerator partial", numerator: half{body: partial}, denominator: good, want: "MISSING numerator: partial: 1 warnings"},
 		{name: "numerator absent, but not everybody was asked", numerator: half{body: partlyNothing}, denominator: good, want: "MISSING numerator: partial"},
-		{name: "numerator fails", numerator: half{body: nothing, status: 503}, denominator: good, want: "MISSING numerator: unreachable: the server answered 503"},
-		{name: "numerator elsewhere", numerator: half{moved: true}, denominator: good, want: "MISSING numerator: unreachable: it redirects to another host"},
+		{name: "numerator fails", numerator: half{body: nothing, status: 503}, denominator: good, want: "MISSING numerator: unreachable: the server returned 503"},
+		{name: "numerator elsewhere", numerator: half{moved: true}, denominator: good, want: "MISSING numerator: unreachable: redirect to another host is not allowed"},
 		{name: "numerator a page", numerator: half{body: "<html>"}, denominator: good, want: "MISSING numerator: bad body"},
 		{name: "numerator too long", numerator: half{body: nothing + strings.Repeat(" ", 1<<20)}, denominator: good, want: "MISSING numerator: bad body: more than"},
 
@@ -142,8 +142,8 @@ func TestPairedTimeout(t *testing.T) {
 	defer s.Close()
 	defer close(release)
 	for which, want := range map[[2]string]string{
-		{"fast", "slow"}: "MISSING denominator: unreachable: no answer in time",
-		{"slow", "fast"}: "MISSING numerator: unreachable: no answer in time",
+		{"fast", "slow"}: "MISSING denominator: unreachable: request timed out",
+		{"slow", "fast"}: "MISSING numerator: unreachable: request timed out",
 	} {
 		q := &donav1.AnalysisQuery{PrometheusUrl: s.URL, TimeoutMs: 300, Config: config(t, map[string]any{"numerator": which[0], "denominator": which[1]})}
 		if got := show(ask(t, q)); got != want {

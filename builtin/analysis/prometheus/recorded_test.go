@@ -33,7 +33,7 @@ func TestRecordedAnswers(t *testing.T) {
 		{name: "warnings", body: warned, want: "MISSING partial: 1 warnings, the first: store eu is away"},
 		{name: "warnings allowed", body: warned, partial: true, want: "0.25"},
 		{name: "warnings beside a breach", body: strings.Replace(warned, "0.25", "+Inf", 1), want: "MISSING partial"},
-		{name: "histogram", body: `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"histogram":[1700000000,{"count":"3","sum":"6"}]}]}}`, want: "MISSING type: the answer is a histogram"},
+		{name: "histogram", body: `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"histogram":[1700000000,{"count":"3","sum":"6"}]}]}}`, want: "MISSING type: the result is a histogram"},
 		{name: "unheard of type", body: `{"status":"success","data":{"resultType":"streams","result":[]}}`, want: "MISSING type"},
 		{name: "no series", body: nothing, want: "MISSING no series"},
 		{name: "null for a vector", body: `{"status":"success","data":{"resultType":"vector","result":null}}`, want: "MISSING bad body"},
@@ -44,23 +44,23 @@ func TestRecordedAnswers(t *testing.T) {
 		{name: "a bare number", body: `{"status":"success","data":{"resultType":"scalar","result":[1700000000,0.25]}}`, want: "MISSING bad body"},
 		{name: "a number in words", body: `{"status":"success","data":{"resultType":"scalar","result":[1700000000,"few"]}}`, want: "MISSING bad body"},
 		{name: "a pair of three", body: `{"status":"success","data":{"resultType":"scalar","result":[1,"2","3"]}}`, want: "MISSING bad body"},
-		{name: "error with status 200", body: `{"status":"error","errorType":"timeout","error":"query timed out"}`, want: "MISSING bad body: the server says timeout: query timed out"},
+		{name: "error with status 200", body: `{"status":"error","errorType":"timeout","error":"query timed out"}`, want: "MISSING bad body: the server reported timeout: query timed out"},
 		{name: "no status", body: `{"data":{"resultType":"scalar","result":[1700000000,"0"]}}`, want: "MISSING bad body: status"},
-		{name: "busy", status: 503, body: `{"status":"error","errorType":"unavailable","error":"starting"}`, want: "MISSING unreachable: the server answered 503: unavailable: starting"},
-		{name: "a good body with a bad status", status: 500, body: one, want: "MISSING unreachable: the server answered 500"},
-		{name: "accepted is no answer", status: 202, body: one, want: "MISSING unreachable: the server answered 202"},
-		{name: "a page", body: "<html>login</html>", want: "MISSING bad body: not the JSON"},
-		{name: "empty", body: "", want: "MISSING bad body: not the JSON"},
+		{name: "busy", status: 503, body: `{"status":"error","errorType":"unavailable","error":"starting"}`, want: "MISSING unreachable: the server returned 503: unavailable: starting"},
+		{name: "a good body with a bad status", status: 500, body: one, want: "MISSING unreachable: the server returned 500"},
+		{name: "accepted is no answer", status: 202, body: one, want: "MISSING unreachable: the server returned 202"},
+		{name: "a page", body: "<html>login</html>", want: "MISSING bad body: not a Prometheus query response"},
+		{name: "empty", body: "", want: "MISSING bad body: not a Prometheus query response"},
 		{name: "two answers", body: one + one, want: "MISSING bad body: more than one JSON value"},
 		{name: "cut off", body: one[:40], want: "MISSING bad body"},
-		{name: "forged lines", body: `{"status":"error","errorType":"a\nb","error":"c\u0000d\u001b[31m"}`, want: "MISSING bad body: the server says a b: c d"},
+		{name: "forged lines", body: `{"status":"error","errorType":"a\nb","error":"c\u0000d\u001b[31m"}`, want: "MISSING bad body: the server reported a b: c d"},
 		{name: "out of range is no +Inf", body: strings.Replace(one, "0.25", "1e400", 1), want: "MISSING bad body"},
 		{name: "Inf by another name", body: strings.Replace(one, "0.25", "infinity", 1), want: "MISSING bad body"},
 		{name: "hex", body: strings.Replace(one, "0.25", "0x1p-2", 1), want: "MISSING bad body"},
-		{name: "another case", body: strings.Replace(one, "status", "STATUS", 1), want: "MISSING bad body: the key"},
-		{name: "a key twice", body: strings.Replace(one, `"status"`, `"status":"error","status"`, 1), want: "MISSING bad body: the key"},
+		{name: "another case", body: strings.Replace(one, "status", "STATUS", 1), want: "MISSING bad body: key"},
+		{name: "a key twice", body: strings.Replace(one, `"status"`, `"status":"error","status"`, 1), want: "MISSING bad body: key"},
 		{name: "labels are free", body: `{"status":"success","data":{"resultType":"vector","result":[{"metric":{"Status":"a","status":"b","VALUE":"c"},"value":[1700000000,"0.25"]}]}}`, want: "0.25"},
-		{name: "error and not which", body: `{"status":"error"}`, want: "MISSING bad body: the server says error and not which"},
+		{name: "error and not which", body: `{"status":"error"}`, want: "MISSING bad body: the server reported an error without details"},
 		{name: "as long as allowed", body: one + strings.Repeat(" ", 1<<20-len(one)), want: "0.25"},
 		{name: "a byte too long", body: one + strings.Repeat(" ", 1<<20-len(one)+1), want: "MISSING bad body: more than 1048576 bytes"},
 	} {
@@ -112,8 +112,8 @@ func TestRedirects(t *testing.T) {
 	defer s.Close()
 	for path, want := range map[string]string{
 		"/same":  "0.25",
-		"/loop":  "MISSING unreachable: it redirects without end",
-		"/other": "MISSING unreachable: it redirects to another host",
+		"/loop":  "MISSING unreachable: too many redirects",
+		"/other": "MISSING unreachable: redirect to another host is not allowed",
 	} {
 		if got := show(ask(t, &donav1.AnalysisQuery{PrometheusUrl: s.URL + path, Query: "up"})); got != want {
 			t.Errorf("%s: %s, want %s", path, got, want)
@@ -137,8 +137,8 @@ func TestTimeout(t *testing.T) {
 	defer s.Close()
 	defer close(release)
 	for path, want := range map[string]string{
-		"/hang": "MISSING unreachable: no answer in time",
-		"/drip": "MISSING bad body: it ended early: no answer in time",
+		"/hang": "MISSING unreachable: request timed out",
+		"/drip": "MISSING bad body: truncated response: request timed out",
 	} {
 		if got := show(ask(t, &donav1.AnalysisQuery{PrometheusUrl: s.URL + path, Query: "up", TimeoutMs: 50})); got != want {
 			t.Errorf("%s: %s, want %s", path, got, want)

@@ -294,11 +294,11 @@ func TestConfig(t *testing.T) {
 		"a URL":           {probe.Config{Path: "http://evil.example/"}, "path"},
 		"a line break":    {probe.Config{Path: "/a\r\nHost: b"}, "path"},
 		"status":          {probe.Config{ExpectStatus: []uint32{200, 404}}, "expect_status[1]"},
-		"many statuses":   {probe.Config{ExpectStatus: make([]uint32, 65)}, "at most 64"},
+		"many statuses":   {probe.Config{ExpectStatus: make([]uint32, 65)}, "the limit is 64"},
 		"host":            {probe.Config{Host: "a/b"}, "host"},
 		"host line break": {probe.Config{Host: "a\nb"}, "host"},
 		"head":            {probe.Config{Method: "HEAD", ExpectBody: "x"}, "expect_body"},
-		"ca":              {probe.Config{TLS: &reach.TLS{CA: "nope"}}, "ca holds no"},
+		"ca":              {probe.Config{TLS: &reach.TLS{CA: "nope"}}, "ca contains no"},
 		"ca and skip":     {probe.Config{TLS: &reach.TLS{CA: testCA, SkipVerify: true}}, "contradict"},
 		"allow":           {probe.Config{Allow: []string{"all"}}, "allow[0]"},
 	} {

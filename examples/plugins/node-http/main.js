@@ -10,15 +10,15 @@ const schema = {
   $schema: 'https://json-schema.org/draft/2020-12/schema',
   type: 'object',
   additionalProperties: false,
-  properties: { path: { type: 'string', pattern: '^/', description: 'what is asked for; / without it' } },
+  properties: { path: { type: 'string', pattern: '^/', description: 'request path; / by default' } },
 };
 
 // configure returns what is wrong with a configuration.
 function configure(config) {
   const violations = Object.keys(config).filter((key) => key !== 'path')
-    .map((key) => ({ path: `/${key}`, message: 'is no field: allowed is path' }));
+    .map((key) => ({ path: `/${key}`, message: 'unknown field: only path is supported' }));
   if ('path' in config && !(typeof config.path === 'string' && config.path.startsWith('/'))) {
-    violations.push({ path: '/path', message: 'has to begin with /' });
+    violations.push({ path: '/path', message: 'must start with /' });
   }
   return violations;
 }
@@ -47,7 +47,7 @@ function check(request, config, signal) {
       else answer({ result: 'RESULT_FAILURE', errorClass: 'ERROR_CLASS_TARGET_STATUS', status, latency: took() });
     });
     asked.on('error', (err) => {
-      if (timeout.aborted) failure('ERROR_CLASS_TIMEOUT', 'no answer in time');
+      if (timeout.aborted) failure('ERROR_CLASS_TIMEOUT', 'request timed out');
       else if (err.code === 'ECONNREFUSED') failure('ERROR_CLASS_REFUSED', 'connection refused');
       else if (err.code === 'ECONNRESET') failure('ERROR_CLASS_RESET', 'connection reset');
       else fail(err);
@@ -57,7 +57,7 @@ function check(request, config, signal) {
 
 serve({
   describe: {
-    name: 'node-http', version: '0.1.0', kind: 'KIND_PROBE', summary: 'a request to an endpoint, from Node.js',
+    name: 'node-http', version: '0.1.0', kind: 'KIND_PROBE', summary: 'HTTP check written in Node.js',
     configSchema: JSON.stringify(schema), capabilities: [], maxConcurrency: 64, sdkVersion: '',
   },
   configure,

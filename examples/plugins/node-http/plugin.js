@@ -18,7 +18,7 @@ function log(level, message, fields = {}) {
   fs.writeSync(2, `${JSON.stringify({ '@level': level, '@message': message, '@timestamp': new Date().toISOString(), ...fields })}\n`);
 }
 console.log = (...words) => log('info', words.join(' '));
-process.on('uncaughtException', (err) => log('error', 'outside of any call', { error: String(err && err.stack) }));
+process.on('uncaughtException', (err) => log('error', 'uncaught exception', { error: String(err && err.stack) }));
 
 // protos lie beside the plugin, or in the repository.
 function load() {
@@ -50,11 +50,11 @@ exports.serve = (plugin) => {
     return;
   }
   if (process.env.DONA_PLUGIN !== 'dona-plugin-v1') {
-    process.stderr.write('this is a plugin of Dodona: the host starts it. Run it with --describe to see what it is.\n');
+    process.stderr.write('This is a Dodona plugin. It is started by the host. Run it with --describe for details.\n');
     process.exit(2);
   }
   if (!(process.env.PLUGIN_PROTOCOL_VERSIONS || '1').split(',').includes('1')) {
-    process.stderr.write(`the host speaks plugin protocol ${process.env.PLUGIN_PROTOCOL_VERSIONS}, this plugin 1: upgrade this plugin\n`);
+    process.stderr.write(`the host supports plugin protocol ${process.env.PLUGIN_PROTOCOL_VERSIONS} but this plugin uses 1: upgrade this plugin\n`);
     process.exit(1);
   }
 

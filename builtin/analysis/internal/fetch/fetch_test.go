@@ -61,13 +61,13 @@ func TestDo(t *testing.T) {
 		{"GET", "/whole", 200, MaxBody, ""},
 		{"GET", "/larger", 200, MaxBody + 1, "bad body: more than 1048576 bytes"},
 		{"GET", "/bomb", 200, MaxBody + 1, "bad body: more than 1048576 bytes"},
-		{"GET", "/short", 200, 4, "bad body: it ended early: unexpected EOF"},
+		{"GET", "/short", 200, 4, "bad body: truncated response: unexpected EOF"},
 		{"GET", "/refuses", 418, 3, ""},
-		{"GET", "/silent", 0, 0, "unreachable: no answer in time"},
+		{"GET", "/silent", 0, 0, "unreachable: request timed out"},
 		{"GET", "/here", 418, 3, ""},
-		{"GET", "/circle", 0, 0, "unreachable: it redirects without end"},
-		{"GET", "/elsewhere", 0, 0, "unreachable: it redirects to another host"},
-		{"POST", "/other-method", 0, 0, "unreachable: it redirects from POST to GET: allowed are 307 and 308"},
+		{"GET", "/circle", 0, 0, "unreachable: too many redirects"},
+		{"GET", "/elsewhere", 0, 0, "unreachable: redirect to another host is not allowed"},
+		{"POST", "/other-method", 0, 0, "unreachable: redirect changes the method from POST to GET; use status 307 or 308"},
 	} {
 		limit := time.Minute
 		if tc.path == "/silent" {
