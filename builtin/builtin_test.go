@@ -190,7 +190,7 @@ func TestConfigurations(t *testing.T) {
 		{plugins.KindStrategy, "consistent-hash", map[string]any{"max_load_percent": 10_001}, "/max_load_percent"},
 		{plugins.KindStrategy, "priority", map[string]any{"tiers": []any{"near"}}, "/tiers/0"},
 		{plugins.KindStrategy, "priority", map[string]any{"tiers": []any{[]any{}}}, "tiers[0] has 0 groups"},
-		{plugins.KindStrategy, "priority", map[string]any{"tiers": []any{[]any{"a"}, []any{"b", "a"}}}, `tiers[1][1] is "a", which is tiers[0][0] already`},
+		{plugins.KindStrategy, "priority", map[string]any{"tiers": []any{[]any{"a"}, []any{"b", "a"}}}, `tiers[1][1] is "a", which duplicates tiers[0][0]`},
 		{plugins.KindStrategy, "priority", map[string]any{"tiers": []any{[]any{strings.Repeat("x", 129)}}}, "tiers[0][0] has 129 bytes"},
 		{plugins.KindStrategy, "priority", map[string]any{"tiers": slices.Repeat([]any{[]any{"a"}}, 17)}, "/tiers"},
 		{plugins.KindAnalysis, "prometheus", map[string]any{}, ""},

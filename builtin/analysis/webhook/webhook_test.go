@@ -366,7 +366,7 @@ func TestCheck(t *testing.T) {
 		{ok, with("X-Token", "WEBHOOK_UNSET"), "WEBHOOK_UNSET is not set"},
 		{ok, with("X-Token", "WEBHOOK_EMPTY"), "WEBHOOK_EMPTY is not set"},
 		{ok, with("X-Token", "WEBHOOK_LINES"), "not printable"},
-		{ok, map[string]string{"X-Token": "WEBHOOK_TOKEN", "x-token": "WEBHOOK_TOKEN"}, "twice"},
+		{ok, map[string]string{"X-Token": "WEBHOOK_TOKEN", "x-token": "WEBHOOK_TOKEN"}, "duplicate header"},
 	} {
 		err := webhook.Config{URL: c.url, Headers: c.headers}.Check()
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
@@ -383,7 +383,7 @@ func TestCheck(t *testing.T) {
 		t.Error(err)
 	}
 	err := webhook.Config{URL: ok, Headers: with("Authorization", "WEBHOOK_TOKEN")}.Check()
-	if err == nil || !strings.Contains(err.Error(), "need WEBHOOK_HOSTS") {
+	if err == nil || !strings.Contains(err.Error(), "require WEBHOOK_HOSTS") {
 		t.Error(err)
 	}
 	// What was accepted is looked at again when it is used.

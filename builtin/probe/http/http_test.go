@@ -299,7 +299,7 @@ func TestConfig(t *testing.T) {
 		"host line break": {probe.Config{Host: "a\nb"}, "host"},
 		"head":            {probe.Config{Method: "HEAD", ExpectBody: "x"}, "expect_body"},
 		"ca":              {probe.Config{TLS: &reach.TLS{CA: "nope"}}, "ca contains no"},
-		"ca and skip":     {probe.Config{TLS: &reach.TLS{CA: testCA, SkipVerify: true}}, "contradict"},
+		"ca and skip":     {probe.Config{TLS: &reach.TLS{CA: testCA, SkipVerify: true}}, "mutually exclusive"},
 		"allow":           {probe.Config{Allow: []string{"all"}}, "allow[0]"},
 	} {
 		err := tc.config.Check()

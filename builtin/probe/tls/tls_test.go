@@ -75,8 +75,8 @@ func TestCertificates(t *testing.T) {
 		good        bool
 		says        string
 	}{
-		{"good", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}}, true, true, "30 days"},
-		{"good for long enough", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}, MinDays: 30}, true, true, "30 days"},
+		{"good", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}}, true, true, "30 more days"},
+		{"good for long enough", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}, MinDays: 30}, true, true, "30 more days"},
 		{"not for long enough", -day, 30 * day, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}, MinDays: 31}, true, false, "expires"},
 		{"expired", -2 * day, -day, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}}, true, false, "expired"},
 		{"expired, and who signed it does not matter", -2 * day, -day, probe.Config{TLS: reach.TLS{SkipVerify: true}}, false, false, "expires"},
@@ -85,7 +85,7 @@ func TestCertificates(t *testing.T) {
 		{"not trusted", -day, 30 * day, probe.Config{TLS: reach.TLS{ServerName: "shop.example"}}, false, false, "unknown authority"},
 		{"another name", -day, 30 * day, probe.Config{TLS: reach.TLS{ServerName: "pay.example"}}, true, false, "pay.example"},
 		{"the address is no name of it", -day, 30 * day, probe.Config{}, true, false, "127.0.0.1"},
-		{"whatever", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{SkipVerify: true}}, false, true, "30 days"},
+		{"whatever", -day, 30*day + time.Hour, probe.Config{TLS: reach.TLS{SkipVerify: true}}, false, true, "30 more days"},
 	} {
 		cert, ca := certificate(t, tc.from, tc.until)
 		if tc.trusted {
