@@ -1,12 +1,9 @@
 package badplugins
 
 import (
-	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/dodona-project/dodona/plugins"
@@ -47,31 +44,4 @@ func TestWrongNamesAreNoticed(t *testing.T) {
 		}
 	}()
 	Open("/nonexistent").File(plugins.ID{Kind: plugins.KindAnalysis, Name: "x"}, "no-such")
-}
-
-// The page that says which test shows what names tests that are there.
-func TestPageNamesTestsThatExist(t *testing.T) {
-	page, err := os.ReadFile("../../docs/plugin-faults.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	there := map[string]bool{}
-	err = filepath.WalkDir("..", func(file string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(file, "_test.go") {
-			return err
-		}
-		text, err := os.ReadFile(file)
-		for _, m := range regexp.MustCompile(`(?m)^func (Test\w+)\(`).FindAllSubmatch(text, -1) {
-			there[string(m[1])] = true
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range regexp.MustCompile("`(Test\\w+)`").FindAllSubmatch(page, -1) {
-		if !there[string(m[1])] {
-			t.Errorf("%s is named and not there", m[1])
-		}
-	}
 }

@@ -119,7 +119,7 @@ func checkNoDataNoPass(ctx context.Context, r *run) error {
 		for what, change := range map[string]func(*pluginv1.EvaluateRequest){
 			"windows without requests": func(q *pluginv1.EvaluateRequest) { q.Canary, q.Stable = &pluginv1.Window{}, &pluginv1.Window{} },
 			"no windows":               func(q *pluginv1.EvaluateRequest) { q.Canary, q.Stable = nil, nil },
-			"no canary traffic": func(q *pluginv1.EvaluateRequest) { q.Canary = &pluginv1.Window{} },
+			"no canary traffic":        func(q *pluginv1.EvaluateRequest) { q.Canary = &pluginv1.Window{} },
 		} {
 			req := c.query()
 			req.Query.TimeoutMs = 300

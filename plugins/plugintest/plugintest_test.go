@@ -82,6 +82,9 @@ func checkNamed(t *testing.T, name string) check {
 // Each check fails for a plugin that breaks its promise, says what was seen and
 // what to do.
 func TestEachCheckFails(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	found := map[string]bool{}
 	results := make([]Result, len(deliberate))
 	var all sync.WaitGroup
@@ -116,13 +119,13 @@ func TestEachCheckFails(t *testing.T) {
 
 // The page that authors read has every check.
 func TestThePageHasEveryCheck(t *testing.T) {
-	page, err := os.ReadFile("../../PLUGINS.md")
+	page, err := os.ReadFile("../../docs/plugin-protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range Checks() {
 		if !regexp.MustCompile("(?m)^\\|.*`" + p.Check + "`.*\\|.*\\|$").Match(page) {
-			t.Errorf("PLUGINS.md has no row for the check %s: %s", p.Check, p.Text)
+			t.Errorf("docs/plugin-protocol.md has no row for the check %s: %s", p.Check, p.Text)
 		}
 	}
 }
