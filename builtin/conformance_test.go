@@ -25,6 +25,9 @@ var inTests = []string{"strategy/priority", "analysis/sequential", "probe/http"}
 // TestConformance: every built-in keeps the promises of a plugin, in a process and
 // in this one.
 func TestConformance(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -165,7 +165,7 @@ func (g *generation) death(ctx context.Context, method string, err error) error 
 				text += "; last output: " + words
 			}
 		case <-ctx.Done():
-		case <-time.After(deathNotice):
+		case <-time.After(g.limits.exitWait):
 		}
 	}
 	return &CallError{Plugin: g.id, Method: method, Text: text, Cause: ErrAway}

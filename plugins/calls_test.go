@@ -27,6 +27,9 @@ func everyCast() cast { return cast{"sdk": "sdk", "raw": "raw"} }
 // The plugin's side has the same deadline and may be first to end a call. That
 // is late all the same, and no death.
 func TestDeadlineOfTheOtherSide(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, everyCast(), deadlines(300*time.Millisecond, everyKind...))
 	s.ready(everyKind...)
@@ -43,6 +46,9 @@ func TestDeadlineOfTheOtherSide(t *testing.T) {
 
 // Calls that take all the time they have delay nobody else's.
 func TestSlowButLegal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, everyCast(), deadlines(time.Second, everyKind...))
 	s.ready(everyKind...)
@@ -83,6 +89,9 @@ func TestSlowButLegal(t *testing.T) {
 // Memory and processors are the plugin's own to waste: the process ends, or is
 // late, and is replaced.
 func TestHogAndSpin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := play(t, cast{"hog": "sdk", "spin": "sdk"}, func(o *plugins.Options) {
 		deadlines(500*time.Millisecond, "spin")(o)
 		o.Plugins[idOf("hog")] = plugins.PluginConfig{AddressSpace: 3 << 30}
@@ -113,6 +122,9 @@ func TestHogAndSpin(t *testing.T) {
 // Descriptors are bounded, and what a plugin leaves in its directories is
 // removed.
 func TestFilesAndDescriptors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := play(t, everyCast(), nil)
 	s.ready(everyKind...)
 	for _, name := range everyKind {
@@ -133,6 +145,9 @@ func TestFilesAndDescriptors(t *testing.T) {
 
 // A plugin that takes no hint is killed: at a reload, and when the host stops.
 func TestPluginsThatTakeNoHint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, cast{"stubborn": "stubborn", "drain-hangs": "drain-hangs"}, func(o *plugins.Options) {
 		o.Limits.DrainReload, o.Limits.Kill = 200*time.Millisecond, time.Second
@@ -152,6 +167,9 @@ func TestPluginsThatTakeNoHint(t *testing.T) {
 
 // The connection to a plugin offers it nothing of the host.
 func TestPluginGetsNoServiceOfTheHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, cast{"raw": "raw"}, deadlines(30*time.Second, "raw"))
 	s.ready("raw")
@@ -170,7 +188,7 @@ func TestPluginGetsNoServiceOfTheHost(t *testing.T) {
 // Every answer that must not be believed is refused with its reason and counted;
 // what is no measurement never passes.
 func TestBadAnswersOfRealPlugins(t *testing.T) {
-	s := play(t, cast{"sdk": "sdk", "raw": "raw", "strategy/sdk": "sdk", "strategy/raw": "raw"}, nil)
+	s := play(t, cast{"sdk": "sdk", "raw": "raw", "strategy/sdk": "sdk", "strategy/raw": "raw"}, longDeadlines)
 	for _, name := range everyKind {
 		s.ready(name, "strategy/"+name)
 	}
@@ -191,15 +209,11 @@ func TestBadAnswersOfRealPlugins(t *testing.T) {
 		}
 		for _, reason := range badplugins.Plans() {
 			var answer *plugins.AnswerError
-			until(t, name+" answers "+reason, nil, func() bool {
-				_, err := s.strategy.Compile(context.Background(), name, &pluginv1.CompileRequest{
-					Scope: "service/" + reason, Candidates: []*pluginv1.Candidate{{Id: "a", Group: "g", Weight: 1}},
-				})
-				// 250 ms are not much for a million weights on a busy machine.
-				return errors.As(err, &answer) || !errors.Is(err, plugins.ErrDeadline) && !errors.Is(err, plugins.ErrAway)
+			_, err := s.strategy.Compile(context.Background(), name, &pluginv1.CompileRequest{
+				Scope: "service/" + reason, Candidates: []*pluginv1.Candidate{{Id: "a", Group: "g", Weight: 1}},
 			})
-			if answer == nil || answer.Reason != reason {
-				t.Errorf("%s plans %s: %v", name, reason, answer)
+			if !errors.As(err, &answer) || answer.Reason != reason {
+				t.Errorf("%s plans %s: %v", name, reason, err)
 			}
 			refused++
 		}
@@ -212,6 +226,9 @@ func TestBadAnswersOfRealPlugins(t *testing.T) {
 // A plugin that ends again and again is waited for longer each time, is seen to
 // be away, and is given up in the end.
 func TestCrashLoopIsSeen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := play(t, cast{"loops": "crash-later"}, func(o *plugins.Options) {
 		o.Plugins = map[plugins.ID]plugins.PluginConfig{idOf("loops"): {Required: true}}
 		o.Limits.QuarantineAt = 3

@@ -124,6 +124,9 @@ func waitEvent(t *testing.T, seen *events, kind plugins.EventKind) (ev plugins.E
 
 // A process that hangs, and one that is stopped and cannot even be asked to end.
 func TestMissedDeadlinesReplaceTheProcess(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	for _, how := range []string{"hang", "stop"} {
 		t.Run(how, func(t *testing.T) {
@@ -186,6 +189,9 @@ func TestHastyCallersDoNotReplaceTheProcess(t *testing.T) {
 // Stopped processes, children that hold the pipes, children in a session of
 // their own, a hanging call: the host stops, and nothing is left.
 func TestStopWhateverPluginsDo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	o := newOptions(t)
 	registry := prometheus.NewRegistry()

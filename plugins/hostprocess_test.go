@@ -38,6 +38,8 @@ type hostSetup struct {
 	Program string // of the bad plugins
 	Cast    cast
 	Product bool // as programs run it: nothing is shortened
+
+	LongDeadlines bool
 }
 
 // hostReply is the answer to one line.
@@ -85,6 +87,9 @@ func hostProcess(arg string) {
 	o := plugins.Options{RunDir: setup.RunDir, Builtins: testPlugins(), Catalog: &catalog, Registerer: h.metrics}
 	if !setup.Product {
 		quicken(&o)
+	}
+	if setup.LongDeadlines {
+		longDeadlines(&o)
 	}
 	if err == nil {
 		h.Host, err = plugins.New(o)

@@ -56,6 +56,9 @@ func empty(t testing.TB, dir string) func() bool {
 // is stopped, one with children, one that ignores all hints, and calls in
 // flight.
 func TestG4KilledHostLeavesNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	c := cast{"forks": "sdk", "raw-forks": "raw", "stops": "sdk", "stubborn": "stubborn", "drain-hangs": "drain-hangs"}
 	for i := len(c); i < 10; i++ {
 		c[fmt.Sprint("p", i)] = []string{"sdk", "raw"}[i%2]

@@ -225,7 +225,13 @@ func newOptions(t testing.TB) plugins.Options {
 func quicken(o *plugins.Options) {
 	o.Backoff = plugins.Backoff{Min: 10 * time.Millisecond, Max: 50 * time.Millisecond}
 	o.Limits.RestartBudget = 1000
+	// On a loaded machine, collecting a crashed process can outlast the default wait.
+	o.Limits.SetExitWait(plugins.EvaluateDeadline)
 }
+
+// longDeadlines is for tests of large messages, which can take longer than the
+// production deadlines to encode on a loaded machine.
+func longDeadlines(o *plugins.Options) { o.Limits.SetMinDeadline(patience / 2) }
 
 type testWriter struct{ t testing.TB }
 

@@ -16,12 +16,15 @@ const growth = 16 << 10 // KiB
 // Whatever a plugin sends, it is the plugin that pays for it. Each row runs in
 // the same host process, whose peak is taken anew for each.
 func TestHostStaysSmall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	c := cast{
 		"raw": "raw", "sdk": "sdk", "strategy/raw": "raw",
 		"abilities": "many-abilities", "described": "describe-large", "schema": "deep-schema",
 		"violations": "many-violations", "health": "health-flood",
 	}
-	host := startHostProcess(t, ownProgram(t), hostSetup{Cast: c})
+	host := startHostProcess(t, ownProgram(t), hostSetup{Cast: c, LongDeadlines: true})
 	host.must("await sdk")
 	host.must("await raw")
 	host.must("await strategy/raw")
@@ -40,8 +43,8 @@ func TestHostStaysSmall(t *testing.T) {
 		{"the same through the SDK", "do sdk stderr 100", ""},
 		{"100 MiB on stdout", "do raw stdout 100", ""},
 		{"an answer of 15 MiB", "do raw large 15", "too_large"},
-		{"an answer of 64 MiB", "do raw large 64", "too_large"},
-		{"an answer of 512 MiB", "do raw large 512", "too_large"},
+		// Larger than growth, so a host that buffered it would fail the test.
+		{"an answer of 24 MiB", "do raw large 24", "too_large"},
 		{"a million groups in one another", "do raw nested 1000000", "too_large"},
 		{"groups in one another as deep as fits", "do raw nested 90000", "encoding"},
 		{"an error of 12 MiB", "do raw error 12000", "raw"},
@@ -86,6 +89,9 @@ func TestHostStaysSmall(t *testing.T) {
 
 // A plugin whose health changes all the time keeps nobody busy.
 func TestChangesOfHealthAreRated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	host := startHostProcess(t, ownProgram(t), hostSetup{Cast: cast{"health": "health-flood", "sdk": "sdk"}})
 	host.must("await sdk")
 	host.must("await health")

@@ -95,6 +95,9 @@ type Limits struct {
 	RestartBudget int           // default 10 restarts a minute, all plugins together
 	BudgetWindow  time.Duration // default 1 min
 	MissedInRow   int           // default 3 missed deadlines, then the process is replaced
+
+	exitWait    time.Duration // default deathNotice
+	minDeadline time.Duration // raises the deadline of every kind; default none
 }
 
 // Deadlines of the kinds. That of a probe is the most one may have: each call
@@ -137,6 +140,7 @@ func (o *Options) fill() {
 	or(&o.Limits.RestartBudget, 10)
 	or(&o.Limits.BudgetWindow, time.Minute)
 	or(&o.Limits.MissedInRow, 3)
+	or(&o.Limits.exitWait, deathNotice)
 	or(&o.RunDir, defaultRunDir(os.TempDir()))
 	if o.Catalog == nil {
 		o.Catalog = noCatalog{}

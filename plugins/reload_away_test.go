@@ -98,6 +98,9 @@ func TestResetIsUsedUp(t *testing.T) {
 // Who waits for a reload can give up at once, however long the start takes, and
 // the old process serves on.
 func TestReloadIsCancellable(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	slow := filepath.Join(t.TempDir(), "slow")
 	o := newOptions(t)
@@ -139,6 +142,9 @@ func TestReloadIsCancellable(t *testing.T) {
 }
 
 func TestReloadWhileTheHostStops(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	catalog := &badplugins.Catalog{}
 	catalog.Put(idOf("silent"), program(t).File(idOf("silent"), "silent"))

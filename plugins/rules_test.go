@@ -62,6 +62,9 @@ func TestConcurrencyIsBoundedThenShed(t *testing.T) {
 }
 
 func TestBackoffHoldsAPluginAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	o := newOptions(t)
 	o.Backoff = plugins.Backoff{Min: time.Hour, Max: time.Hour}
@@ -195,6 +198,9 @@ func TestRequiredPluginsStartWithTheHost(t *testing.T) {
 }
 
 func TestUnhealthyIsOutOfUseUntilItIsHealthy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	mood := filepath.Join(t.TempDir(), "mood")
 	o := newOptions(t)

@@ -40,7 +40,13 @@ const stopPromise = 5 * time.Second
 // many steps between processes as a call has, and what each takes there.
 func tolerable(step time.Duration) time.Duration { return 2*time.Second + 10*step }
 
-var buildOnce = sync.OnceValues(badplugins.Build)
+// built is nil until a test needs the program.
+var built *badplugins.Program
+
+var buildOnce = sync.OnceValues(func() (_ *badplugins.Program, err error) {
+	built, err = badplugins.Build()
+	return built, err
+})
 
 // program is the built library of bad plugins.
 func program(t testing.TB) *badplugins.Program {
@@ -54,8 +60,8 @@ func program(t testing.TB) *badplugins.Program {
 
 // removeProgram removes what program has built, if anything.
 func removeProgram() {
-	if p, err := buildOnce(); err == nil {
-		p.Remove()
+	if built != nil {
+		built.Remove()
 	}
 }
 

@@ -17,6 +17,9 @@ import (
 // Every start that must fail, all at once: each is refused with its reason, and
 // nothing half-started takes calls. A handshake alone is no start.
 func TestG8BadStarts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	const clock = 4 * time.Second // of each step
 	bad := []struct {

@@ -115,7 +115,7 @@ func (s *supervisor) poke() {
 }
 
 func (s *supervisor) deadline() time.Duration {
-	d := kindDeadline(s.id.Kind)
+	d := max(kindDeadline(s.id.Kind), s.host.options.Limits.minDeadline)
 	if c := s.config.Deadline; c > 0 {
 		d = min(d, c)
 	}

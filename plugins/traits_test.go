@@ -22,8 +22,8 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
-// What go-plugin would do to its host, one test each; the numbers are those of
-// docs/plugin-faults.md.
+// These tests cover the go-plugin hazards listed in
+// docs/decisions/0003-plugin-trust.md.
 
 // A log line with fields of unexpected types ends a host that lets go-plugin
 // read it.
@@ -68,6 +68,9 @@ func TestG1LogLineBombs(t *testing.T) {
 
 // A stopped process answers no question and takes no hint.
 func TestG2StoppedProcessIsReplaced(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, cast{"stops": "sdk"}, deadlines(300*time.Millisecond, "stops"))
 	s.ready("stops")
@@ -207,27 +210,19 @@ func TestG11Panics(t *testing.T) {
 		{"builtin", "panic", "panic: deliberate", true},
 		{"builtin", "panic-goroutine", "panic: deliberate, elsewhere", false},
 	} {
-		for try := 0; ; try++ {
-			before := s.state(tc.name)
-			began := time.Now()
-			_, err := s.do(tc.name, tc.deed)
-			t.Logf("%s %s: after %v: %v", tc.name, tc.deed, time.Since(began), err)
-			if !tc.survives {
-				s.back(tc.name, before)
-				t.Logf("back %v after the call began", time.Since(began))
-			} else if p := s.state(tc.name); p.GetExits() != 0 {
-				t.Errorf("%s: %d exits, want none", tc.name, p.GetExits())
-			}
-			s.must(tc.name, "")
-			if err != nil && strings.Contains(err.Error(), tc.words) {
-				break
-			}
-			// The caller does not wait long for the words; on a busy machine they
-			// may be late.
-			if !errors.Is(err, plugins.ErrAway) || try == 4 {
-				t.Errorf("%s %s: %v, want %q in it", tc.name, tc.deed, err, tc.words)
-				break
-			}
+		before := s.state(tc.name)
+		began := time.Now()
+		_, err := s.do(tc.name, tc.deed)
+		t.Logf("%s %s: after %v: %v", tc.name, tc.deed, time.Since(began), err)
+		if !tc.survives {
+			s.back(tc.name, before)
+			t.Logf("back %v after the call began", time.Since(began))
+		} else if p := s.state(tc.name); p.GetExits() != 0 {
+			t.Errorf("%s: %d exits, want none", tc.name, p.GetExits())
+		}
+		s.must(tc.name, "")
+		if err == nil || !strings.Contains(err.Error(), tc.words) {
+			t.Errorf("%s %s: %v, want %q in it", tc.name, tc.deed, err, tc.words)
 		}
 	}
 	stack := false
@@ -242,7 +237,7 @@ func TestG11Panics(t *testing.T) {
 // Messages are bounded alike in both directions: more than gRPC's 4 MiB reach a
 // plugin, more than what an answer may have never reach the host.
 func TestG12SizesOfMessages(t *testing.T) {
-	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, nil)
+	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, longDeadlines)
 	s.ready("sdk", "raw")
 	for _, name := range []string{"sdk", "raw"} {
 		if name == "sdk" { // the raw one has gRPC's own limit
@@ -256,10 +251,11 @@ func TestG12SizesOfMessages(t *testing.T) {
 				t.Error("a request of 17 MiB was sent")
 			}
 		}
-		for _, size := range []string{"17", "64", "512"} {
+		// 1 MiB exceeds the limit for a measurement, 17 MiB the limit for any message.
+		for _, size := range []string{"1", "17"} {
 			began := time.Now()
 			_, err := s.do(name, "large "+size)
-			if err == nil || errors.Is(err, plugins.ErrDeadline) {
+			if rejected := new(plugins.AnswerError); !errors.As(err, &rejected) || rejected.Reason != "too_large" {
 				t.Errorf("%s: an answer of %s MiB: %v", name, size, err)
 			}
 			t.Logf("%s: %s MiB: after %v: %v", name, size, time.Since(began), err)
@@ -400,6 +396,9 @@ func TestG19StdoutAfterServe(t *testing.T) {
 // A process per plugin is affordable: many start side by side, and a call costs
 // little.
 func TestG20ManyPluginsStartSideBySide(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const many = 20
 	c := cast{}
 	for i := range many {

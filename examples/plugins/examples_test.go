@@ -30,8 +30,22 @@ func samples(t *testing.T) string {
 	return name
 }
 
+// build compiles an example with the default flags. plugintest.Build disables cgo,
+// which would recompile the dependencies.
+func build(t *testing.T, name string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "./"+name).CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", name, err, out)
+	}
+	return path
+}
+
 // Every Go example is at most 80 lines and keeps the promises of a plugin.
 func TestGoExamples(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	quantile := `{"source":%q,"quantile":0.99,"min_samples":20}`
 	for name, options := range map[string][]plugintest.Option{
 		"latency-quantile": {plugintest.Config(fmt.Sprintf(quantile, samples(t))), plugintest.NoData(fmt.Sprintf(quantile, "/nonexistent.csv"))},
@@ -44,7 +58,7 @@ func TestGoExamples(t *testing.T) {
 			if n := bytes.Count(text, []byte("\n")); err != nil || n >= 80 {
 				t.Errorf("it has %d lines: fewer than 80 are an example: %v", n, err)
 			}
-			plugintest.Run(t, plugintest.Command(plugintest.Build(t, name)).With(options...).With(calls...))
+			plugintest.Run(t, plugintest.Command(build(t, name)).With(options...).With(calls...))
 		})
 	}
 }
@@ -54,6 +68,9 @@ const nodeProbe = "node-http"
 // TestNodeExample: a plugin without the SDK, in another language, keeps the same
 // promises.
 func TestNodeExample(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
 			t.Skip("missing tool: " + name)

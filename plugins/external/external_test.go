@@ -462,6 +462,9 @@ func TestManyOtherFilesAreInTheWayOfNobody(t *testing.T) {
 // Files that never say what they are keep nobody else from being asked, and a
 // host that is made asks nobody.
 func TestFilesThatHangHoldNobodyUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir := t.TempDir()
 	for i := range 10 {

@@ -177,10 +177,10 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 	}
 	digest := h.status(plugins.KindAnalysis, "analysis-up").GetDigest()
 	for name, put := range map[string]func(path string) error{
-		"exec format error":             func(path string) error { return os.WriteFile(path, []byte("text\n"), 0o755) },
-		"is not executable":             func(path string) error { return os.WriteFile(path, []byte("text\n"), 0o644) },
-		"is a directory":                func(path string) error { return os.Mkdir(path, 0o755) },
-		"no such file":                  func(string) error { return nil },
+		"exec format error":         func(path string) error { return os.WriteFile(path, []byte("text\n"), 0o755) },
+		"is not executable":         func(path string) error { return os.WriteFile(path, []byte("text\n"), 0o644) },
+		"is a directory":            func(path string) error { return os.Mkdir(path, 0o755) },
+		"no such file":              func(string) error { return nil },
 		`interpreter "/nonexistent`: func(path string) error { return os.WriteFile(path, []byte("#!/nonexistent\n"), 0o755) },
 	} {
 		path := place(t, h.dir, "analysis-up", "2.0.0")
@@ -336,7 +336,7 @@ func TestOverrideOfABuiltin(t *testing.T) {
 func TestOverrideIsChecked(t *testing.T) {
 	for name, o := range map[string]plugins.Options{
 		"no built-in has this name": {Catalog: open(t, t.TempDir(), analysisID("analysis-x")), Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-x"): {OverrideBuiltin: true}}},
-		"set plugins.dir":                   {Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-mine"): {OverrideBuiltin: true}}},
+		"set plugins.dir":           {Plugins: map[plugins.ID]plugins.PluginConfig{analysisID("analysis-mine"): {OverrideBuiltin: true}}},
 	} {
 		o.Builtins, o.RunDir = builtins(), "/tmp/x"
 		if _, err := plugins.New(o); err == nil || !strings.Contains(err.Error(), name) {

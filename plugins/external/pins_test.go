@@ -202,6 +202,9 @@ func (s swapping) Find(id plugins.ID) (plugins.File, error) {
 // A file that is swapped between its check and its start: the bytes that were put
 // there are run 0 times of 100 with the tag faults, and of fewer without.
 func TestSwappedBytesNeverRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const name = "analysis-swapped"
 	for _, kind := range []string{"program", "script"} {
@@ -271,6 +274,9 @@ func TestSwappedBytesNeverRun(t *testing.T) {
 // While somebody swaps the file all the time, each start is of the pinned bytes or
 // none.
 func TestSwappingAllTheTime(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, mark := t.TempDir(), filepath.Join(t.TempDir(), "ran")
 	const name = "analysis-swapped"
@@ -319,6 +325,9 @@ func TestSwappingAllTheTime(t *testing.T) {
 // A new version that is pinned while 50 callers ask takes over without one failed
 // call, and so does the old one when it is pinned again. Nobody asks for a reload.
 func TestLockChangesWhileItServes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir := t.TempDir()
 	const name = "analysis-live"
@@ -380,6 +389,9 @@ func TestLockChangesWhileItServes(t *testing.T) {
 
 // Where unpinned plugins run, a file that was replaced takes over by itself.
 func TestFileChangesWhileItServes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	h := newHost(t, t.TempDir(), nil)
 	path := install(t, h.dir, "analysis-dev", "1.0.0")

@@ -71,6 +71,9 @@ func first(t *testing.T) func(path, name, deed string) {
 // A plugin of the first wire version works on this host, whole: it is described,
 // configured, watched, asked in every kind, reloaded and drained.
 func TestFirstWireVersionWorks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, put := t.TempDir(), first(t)
 	for _, name := range []string{"analysis-first", "probe-first", "strategy-first"} {
@@ -114,6 +117,9 @@ func TestFirstWireVersionWorks(t *testing.T) {
 // A plugin of a later wire version is refused with both versions, and says which side
 // to upgrade; so is one from before the first. Nothing else is disturbed.
 func TestOtherWireVersionsAreRefused(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, put := t.TempDir(), first(t)
 	for version, want := range map[int]string{

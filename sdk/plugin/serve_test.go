@@ -265,6 +265,9 @@ func TestEndOfTheHostEndsThePlugin(t *testing.T) {
 }
 
 func TestSignalEndsThePlugin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	p := start(t)
 	p.configure(t, "i", map[string]any{"word": "w"}, false)
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {

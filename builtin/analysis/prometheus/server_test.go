@@ -141,6 +141,9 @@ func freeAddress(t *testing.T) string {
 // A real server answers each form of query; its clock and its words are not
 // ours.
 func TestRealServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	base := startPrometheus(t)
 	ratio := func(numerator, denominator string, least float64) map[string]any {
 		return map[string]any{"numerator": numerator, "denominator": denominator, "min_denominator": least}

@@ -15,6 +15,9 @@ const checkout = "../../../.."
 // that is not the project's, with nothing to look up. Without faults it is only
 // built and looked at; the host's tests run one.
 func TestNewPluginsPass(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, kind := range Kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -26,14 +29,14 @@ func TestNewPluginsPass(t *testing.T) {
 			if err != nil || len(names) != 6 {
 				t.Fatalf("%v, %v", names, err)
 			}
-			for _, command := range []string{"gofmt -l .", "make build", "go vet ./...", whole} {
+			for _, command := range commands {
 				words := strings.Fields(command)
 				if words[0] == "bin/plugin" {
-					words[0] = filepath.Join(dir, "bin", "my-"+kind)
+					words[0] = filepath.Join(dir, words[0])
 				}
 				cmd := exec.Command(words[0], words[1:]...)
 				cmd.Dir = dir
-				cmd.Env = append(os.Environ(), "GOFLAGS=-mod=readonly", "CGO_ENABLED=0")
+				cmd.Env = append(os.Environ(), "GOFLAGS=-mod=readonly")
 				out, err := cmd.CombinedOutput()
 				if err != nil || command == "gofmt -l ." && len(out) > 0 {
 					t.Fatalf("%s: %v\n%s", command, err, out)

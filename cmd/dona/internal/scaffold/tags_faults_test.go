@@ -2,5 +2,5 @@
 
 package scaffold
 
-// whole ends the look at a new plugin: all of its own tests.
-const whole = "make test"
+// commands build, vet and test a new plugin with its own Makefile.
+var commands = []string{"gofmt -l .", "make test"}

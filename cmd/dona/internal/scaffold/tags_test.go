@@ -2,5 +2,6 @@
 
 package scaffold
 
-// whole ends the look at a new plugin: it says what it is.
-const whole = "bin/plugin --describe"
+// commands check a new plugin with the default build flags. Its Makefile sets flags
+// that recompile every dependency, so it is only executed under the faults tag.
+var commands = []string{"gofmt -l .", "make -n test", "go build -o bin/plugin .", "go vet ./...", "bin/plugin --describe"}
