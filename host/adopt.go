@@ -73,7 +73,7 @@ func (h *Host) recordAdoptions(ctx context.Context) error {
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("the adoption of the store is not in the audit log yet; it is tried again", "generation", a.Generation, "error", err)
+				h.log.Warn("cannot audit the store adoption; will retry", "generation", a.Generation, "error", err)
 			}
 			retry.Reset(adoptedRetry)
 			continue

@@ -60,7 +60,7 @@ func (h *Host) forgetIdentity() {
 
 func newReloads(reg prometheus.Registerer) *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "dona_identity_reloads_total", Help: "Changes of the files in identity.dir, by result: ok, or failed (what was there before goes on).",
+		Name: "dona_identity_reloads_total", Help: "Reloads of the files in identity.dir, by result: ok, or failed (the previous identity is kept).",
 	}, []string{"result"})
 	for _, result := range []string{"ok", "failed"} {
 		c.WithLabelValues(result)

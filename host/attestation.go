@@ -43,18 +43,18 @@ func (h *Host) openSigner(ctx context.Context) error {
 	}
 	h.signer, err = audit.OpenSigner(file, own && (have.GetKeyId() == "" || h.config.Dev))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: there is no attestation key %s, and reports of this store are signed with %s; put that key back from where it is kept; when it is lost, dona-host operator --new-attestation-key has another one made", store.ErrRefused, file, have.GetKeyId())
+		return fmt.Errorf("%w: attestation key %s is missing, but this store's reports are signed with %s; restore the key, or replace a lost key with dona-host operator --new-attestation-key", store.ErrRefused, file, have.GetKeyId())
 	}
 	if err != nil {
 		return err
 	}
 	if h.signer.Made() {
 		block, _ := pem.Decode(h.signer.PublicPEM())
-		h.log.Info("made the attestation key; keep its public half where reports are verified, and the key where backups are",
+		h.log.Info("generated the attestation key; back it up and give the public key to verifiers",
 			"public_file", audit.PublicName(file), "public", base64.StdEncoding.EncodeToString(block.Bytes), "key_id", h.signer.KeyID())
 	}
 	if id := h.signer.KeyID(); have.GetKeyId() != "" && have.GetKeyId() != id {
-		text := fmt.Sprintf("the attestation key %s is %s, reports of this store are signed with %s; put that one back, or name its file with audit.key_file", file, id, have.GetKeyId())
+		text := fmt.Sprintf("the attestation key %s is %s, but this store's reports are signed with %s; restore that key or point audit.key_file to it", file, id, have.GetKeyId())
 		if !h.config.Dev {
 			return fmt.Errorf("%w: %s", store.ErrRefused, text)
 		}

@@ -21,7 +21,7 @@ func newDebug(path string) (*http.Server, net.Listener, error) {
 		return nil, nil, fmt.Errorf("debug.socket: %w", err)
 	}
 	if mode := dir.Mode().Perm(); mode&0o022 != 0 {
-		return nil, nil, fmt.Errorf("debug.socket: the directory of %s has mode %04o, others than its owner must not be able to write to it", path, mode)
+		return nil, nil, fmt.Errorf("debug.socket: the directory of %s has mode %04o but must be writable only by its owner", path, mode)
 	}
 	if was, err := os.Lstat(path); err == nil && was.Mode()&fs.ModeSocket != 0 { // of a host that was killed
 		_ = os.Remove(path)

@@ -53,7 +53,7 @@ func (h *Host) gap(ctx context.Context) (after uint64, err error) {
 		return store.Save(tx, h.gapKey(), &statev1.Gap{After: after})
 	})
 	if err != nil {
-		return 0, fmt.Errorf("look for a start that was cut short: %w", err)
+		return 0, fmt.Errorf("check for an interrupted startup: %w", err)
 	}
 	return after, nil
 }
@@ -71,7 +71,7 @@ func (h *Host) closeGap(ctx context.Context) error {
 	err := h.store.Update(ctx, store.Soft, func(tx store.Tx) error { return tx.Delete(h.gapKey()) })
 	if err != nil && ctx.Err() == nil {
 		// The next start is more careful than it has to be.
-		h.log.Warn("cannot write down that the restart grace is over", "error", err)
+		h.log.Warn("cannot persist the end of the restart grace period", "error", err)
 	}
 	return nil
 }

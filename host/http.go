@@ -78,7 +78,7 @@ func (h *Host) notReady() (reasons []string) {
 	if state := h.store.Info().State; state != "ready" {
 		reasons = append(reasons, "store: "+state)
 	} else if why := h.waits.Load(); why != nil {
-		reasons = append(reasons, "the host waits for its store: "+*why)
+		reasons = append(reasons, "the host is waiting for its store: "+*why)
 	}
 	if stall := h.writeStall(); stall != "" {
 		reasons = append(reasons, stall)
@@ -97,7 +97,7 @@ func (h *Host) notReady() (reasons []string) {
 
 func buildInfo() prometheus.Collector {
 	g := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "dona_build_info", Help: "1; the labels say what runs.",
+		Name: "dona_build_info", Help: "Build information in the labels. The value is always 1.",
 		ConstLabels: prometheus.Labels{"version": Version, "go": runtime.Version()},
 	})
 	g.Set(1)

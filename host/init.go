@@ -48,7 +48,7 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	lasting := *c
 	lasting.SVIDTTL = operatorTTL
 	h := &Host{config: &lasting, log: log, ledger: audit.New(c.TrustDomain), metrics: prometheus.NewRegistry()}
-	if h.store, err = openStore(c, log.Named("store"), func(err error) { log.Error("the store closed itself", "error", err) }); err != nil {
+	if h.store, err = openStore(c, log.Named("store"), func(err error) { log.Error("the store closed after a fatal error", "error", err) }); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, h.store.Close()) }()
@@ -66,7 +66,7 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 		return nil, err
 	}
 	if h.issuer == nil {
-		return nil, errors.New("this host issues no identities: it is configured for dev or plaintext")
+		return nil, errors.New("this host does not issue identities in dev or plaintext mode")
 	}
 	if req.NewAttestation {
 		if err := h.forgetSigner(ctx, InitActor); err != nil {

@@ -30,7 +30,7 @@ func (h *Host) beMember(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		if err := h.signOfLife(ctx); err != nil && ctx.Err() == nil {
-			h.log.Warn("cannot tell the other hosts that this one is there", "error", err)
+			h.log.Warn("cannot update this host's membership record", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -98,10 +98,10 @@ func (h *Host) signOfLife(ctx context.Context) error {
 	}
 	h.joined = joined
 	if want := h.config.RedisReplicas; h.saidReplicas.Load() && told != 0 && int(replicas.Count) != want {
-		h.alarms.add(fmt.Sprintf("hard writes of this host wait for %d replicas, those of a host that started later for %d: they are worth the lower number at all of them; give all hosts the same store.redis.replicas", want, replicas.Count))
+		h.alarms.add(fmt.Sprintf("durable writes wait for %d replicas on this host but %d on a host that started later, so only the lower number is guaranteed; set the same store.redis.replicas on all hosts", want, replicas.Count))
 	}
 	if twin != nil {
-		h.alarms.add(fmt.Sprintf("another host has this one's id, %s: %s was started with a copy of its data directory; stop it, remove its host.id and redis-*.json, and start it again", h.id, twin.Grpc))
+		h.alarms.add(fmt.Sprintf("duplicate host ID %s: %s was started with a copy of this data directory; stop it, remove its host.id and redis-*.json, and restart it", h.id, twin.Grpc))
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (h *Host) others(ctx context.Context) (lines []string, err error) {
 			silent := tx.Now().Sub(time.UnixMilli(m.SeenMs))
 			line := fmt.Sprintf("%s at %s, version %s", m.Id, m.Grpc, m.Version)
 			if silent > memberGone {
-				line += fmt.Sprintf(", silent for %s", silent.Round(time.Second))
+				line += fmt.Sprintf(", no heartbeat for %s", silent.Round(time.Second))
 			}
 			lines = append(lines, line)
 		}

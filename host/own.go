@@ -44,7 +44,7 @@ func newOwn(ctx context.Context, issuer *identity.Issuer, d store.Durability, lo
 	if err := o.renew(ctx); err != nil {
 		return nil, err
 	}
-	log.Info("this host is", "spiffe_id", issuer.OwnID().String())
+	log.Info("host identity issued", "spiffe_id", issuer.OwnID().String())
 	return o, nil
 }
 
@@ -93,7 +93,7 @@ func (o *own) run(ctx context.Context) error {
 		}
 		if err := o.renew(ctx); err != nil {
 			retry = min(2*retry, ownMaxRetry)
-			o.log.Error("this host's identity cannot be renewed: the present one serves until it expires", "expires", leaf.NotAfter, "again_in", retry, "error", err)
+			o.log.Error("cannot renew the host identity; using the current one until it expires", "expires", leaf.NotAfter, "again_in", retry, "error", err)
 			continue
 		}
 		retry = ownRetry
@@ -106,7 +106,7 @@ func (o *own) GetX509SVID() (*x509svid.SVID, error) { return o.svid.Load(), nil 
 // GetX509BundleForTrustDomain returns the authorities of the host's own trust domain.
 func (o *own) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509bundle.Bundle, error) {
 	if domain != o.domain {
-		return nil, fmt.Errorf("this host knows the authorities of %s alone", o.domain)
+		return nil, fmt.Errorf("this host has a trust bundle only for %s", o.domain)
 	}
 	return x509bundle.FromX509Authorities(domain, o.issuer.Bundle()), nil
 }

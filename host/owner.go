@@ -13,7 +13,7 @@ import (
 const ownerKey = adoptedPrefix + "owner"
 
 // errOwned is the refusal of a store with another trust domain's data.
-var errOwned = fmt.Errorf("%w: the store holds another trust domain's data", store.ErrRefused)
+var errOwned = fmt.Errorf("%w: the store contains another trust domain's data", store.ErrRefused)
 
 // claim sees to it that the store holds data of this host's trust domain, and says so in
 // a store that holds none yet. Another domain is refused with errOwned: each audit chain
@@ -30,7 +30,7 @@ func (h *Host) claim(ctx context.Context) error {
 			return store.Save(tx, ownerKey, &statev1.Owner{TrustDomain: h.config.TrustDomain})
 		}
 		if have.TrustDomain != h.config.TrustDomain {
-			return fmt.Errorf("%w: it is of %.255q, trust_domain is %.255q: set it to that, or use another store, or another store.redis.cluster", errOwned, have.TrustDomain, h.config.TrustDomain)
+			return fmt.Errorf("%w: it belongs to %.255q, but trust_domain is %.255q; correct trust_domain, or use another store or store.redis.cluster", errOwned, have.TrustDomain, h.config.TrustDomain)
 		}
 		return nil
 	})

@@ -91,7 +91,7 @@ func TestStartWithAReplicaDown(t *testing.T) {
 	replica.Kill()
 	until(t, "hard writes to be refused", func() bool {
 		h, err := admin.GetHost(ctx, &donav1.GetHostRequest{}, grpc.WaitForReady(true))
-		return err == nil && strings.HasPrefix(h.StoreState, "hard writes are refused")
+		return err == nil && strings.HasPrefix(h.StoreState, "durable writes are rejected")
 	})
 	_, second := dial(start(t, flags("1")))
 	watch, err := second.WatchConfig(ctx, &donav1.WatchConfigRequest{Service: "web"}, grpc.WaitForReady(true))
@@ -102,10 +102,10 @@ func TestStartWithAReplicaDown(t *testing.T) {
 	if err := setFlag(second, "g"); status.Code(err) != codes.Unavailable {
 		t.Errorf("a hard write at it: %v", err)
 	}
-	if a := alarms(); strings.Contains(a, "hard writes of this host") {
+	if a := alarms(); strings.Contains(a, "durable writes wait for") {
 		t.Errorf("hosts with the same number of replicas: %s", a)
 	}
 	_, third := dial(start(t, flags("0"))) // lowered on purpose, and not at all hosts yet
 	check(t, setFlag(third, "h"))
-	until(t, "the other host to say that the numbers differ", func() bool { return strings.Contains(alarms(), "hard writes of this host wait for 1 replicas") })
+	until(t, "the other host to say that the numbers differ", func() bool { return strings.Contains(alarms(), "durable writes wait for 1 replicas on this host") })
 }

@@ -109,7 +109,7 @@ func (h *Host) record(e plugins.Event) {
 	defer cancel()
 	err := h.store.Update(ctx, store.Hard, func(tx store.Tx) error { return h.ledger.Append(tx, audit.HostChain, entry) })
 	if err != nil && !errors.Is(err, store.ErrClosed) {
-		h.log.Error("cannot write the audit entry of a plugin's event", "event", string(e.Kind), "plugin", e.Plugin.String(), "error", err)
+		h.log.Error("cannot audit a plugin event", "event", string(e.Kind), "plugin", e.Plugin.String(), "error", err)
 	}
 }
 
@@ -190,10 +190,10 @@ func judged(kind, name string, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, plugins.ErrUnknown):
-		return refusal.Field(kind, "is %s: there is no such %s plugin; dona plugin list shows those there are", limits.Quote(name), kind)
+		return refusal.Field(kind, "%s is not a known %s plugin; see dona plugin list", limits.Quote(name), kind)
 	case errors.As(err, &bad):
-		return refusal.Field(kind+"_config"+bad.Violations[0].Path, "is refused by %s: %s", limits.Quote(name), bad.Violations[0].Message)
+		return refusal.Field(kind+"_config"+bad.Violations[0].Path, "was rejected by %s: %s", limits.Quote(name), bad.Violations[0].Message)
 	}
 	return &refusal.Error{Kind: refusal.Unavailable, Reason: "plugin", Cause: err,
-		Text: fmt.Sprintf("%s plugin %s is away and was never seen, so its config cannot be checked; try again", kind, limits.Quote(name))}
+		Text: fmt.Sprintf("%s plugin %s is unavailable and has not started yet, so its config cannot be validated; see dona plugin list", kind, limits.Quote(name))}
 }

@@ -39,7 +39,7 @@ func (h *Host) openPool(actions store.Store, probes *probes) error {
 	if file := h.config.PoolTokens; file != "" {
 		o.Tokens, err = rest.OpenTokens(file, func(err error) {
 			if err != nil {
-				h.log.Error("the tokens do not hold; those from before go on", "file", file, "error", err)
+				h.log.Error("invalid tokens file; keeping the previous tokens", "file", file, "error", err)
 			}
 		})
 		if err != nil {

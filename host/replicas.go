@@ -35,7 +35,7 @@ func (h *Host) recordReplicas(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() == nil && !warned { // the number may be the reason why it cannot be written
-			h.log.Warn("whether store.redis.replicas has changed is not in the audit log yet; it is tried again", "error", err)
+			h.log.Warn("cannot audit changes to store.redis.replicas; will retry", "error", err)
 			warned = true
 		}
 		retry.Reset(adoptedRetry)

@@ -28,7 +28,7 @@ func (h *Host) openIdentity() error {
 	}
 	var err error
 	if h.domain, err = spiffeid.TrustDomainFromString(h.config.TrustDomain); err != nil {
-		return wrong("trust_domain", "is %q: %v", h.config.TrustDomain, err)
+		return wrong("trust_domain", "cannot use %q: %v", h.config.TrustDomain, err)
 	}
 	dir, names, key := h.config.IdentityDir, h.config.ControlPlane, "identity.dir"
 	if names.TLSCert != "" {
@@ -40,11 +40,11 @@ func (h *Host) openIdentity() error {
 	options := svidfile.Options{
 		Failed: func(err error) {
 			h.reloads.WithLabelValues("failed").Inc()
-			log.Error("the files of this host's identity do not hold: what was there before goes on", "error", err)
+			log.Error("invalid identity files; keeping the previous host identity", "error", err)
 		},
 		Replaced: func() {
 			h.reloads.WithLabelValues("ok").Inc()
-			log.Info("this host's identity was replaced")
+			log.Info("reloaded the host identity")
 		},
 	}
 	open := func() (*svidfile.Source, error) { return svidfile.Open(dir, options) }
@@ -55,14 +55,14 @@ func (h *Host) openIdentity() error {
 	}
 	files, err := open()
 	if err != nil {
-		return wrong(key, "does not hold: %v", err)
+		return wrong(key, "is invalid: %v", err)
 	}
 	if id, err := identity.ParseID(files.ID().String()); err != nil || id.Kind != identity.Host || id.TrustDomain != h.config.TrustDomain {
 		_ = files.Close()
-		return wrong(key, "holds %s: a host needs spiffe://%s/host/<id>", files.ID(), h.config.TrustDomain)
+		return wrong(key, "contains %s, but a host requires spiffe://%s/host/<id>", files.ID(), h.config.TrustDomain)
 	}
 	h.identity, h.closeIdentity = files, files.Close
-	log.Info("this host is", "spiffe_id", files.ID().String())
+	log.Info("host identity issued", "spiffe_id", files.ID().String())
 	return nil
 }
 
@@ -134,9 +134,9 @@ func known(bundle x509bundle.Source, next http.Handler) http.Handler {
 		}
 		no := ""
 		if certs := r.TLS.PeerCertificates; len(certs) == 0 {
-			no = "this needs a client certificate of the host's trust domain"
+			no = "a client certificate from the host's trust domain is required"
 		} else if _, _, err := x509svid.Verify(certs, bundle); err != nil {
-			no = "the certificate of this connection has expired or is no longer trusted: connect again with a new one"
+			no = "the client certificate has expired or is no longer trusted; reconnect with a new one"
 		}
 		if no != "" {
 			w.Header().Set("Connection", "close")

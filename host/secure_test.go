@@ -245,8 +245,8 @@ func TestBadIdentity(t *testing.T) {
 		want  string
 	}{
 		"no directory":     {func(string) {}, "no such file"},
-		"a workload's":     {func(dir string) { ca.Source("/svc/web").Write(t, dir) }, "a host needs spiffe://example.org/host/<id>"},
-		"another domain's": {func(dir string) { svidtest.NewCA(t, "other.org").Source("/host/h1").Write(t, dir) }, "a host needs"},
+		"a workload's":     {func(dir string) { ca.Source("/svc/web").Write(t, dir) }, "a host requires spiffe://example.org/host/<id>"},
+		"another domain's": {func(dir string) { svidtest.NewCA(t, "other.org").Source("/host/h1").Write(t, dir) }, "a host requires"},
 		"expired":          {func(dir string) { ca.Source("/host/h1", svidtest.Lasting(-time.Second)).Write(t, dir) }, "expired"},
 	} {
 		own, data := filepath.Join(t.TempDir(), "own"), filepath.Join(t.TempDir(), "data")

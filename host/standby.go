@@ -87,7 +87,7 @@ func (h *Host) waitFor(err error) {
 func (h *Host) waiting() []string {
 	lines := h.alarms.list()
 	if why := h.waits.Load(); why != nil && h.store.Info().State == "ready" {
-		lines = append(lines, "the host waits for its store: "+*why)
+		lines = append(lines, "the host is waiting for its store: "+*why)
 	}
 	return lines
 }
@@ -116,7 +116,7 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 	failed := make(chan error, 2)
 	end := func() { _ = h.grpcListener.Close(); _ = h.httpListener.Close() }
 	if h.secured() && h.identity == nil {
-		h.log.Warn("until then nobody can be let in: this host issues its identity to itself, and the store has to know; with identity.dir it has one at once")
+		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; set identity.dir to avoid this")
 	} else {
 		server, err := api.New(h.edge())
 		if err != nil {
@@ -170,7 +170,7 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 func again(l net.Listener) (net.Listener, error) {
 	tcp, ok := l.(*net.TCPListener)
 	if !ok {
-		return nil, fmt.Errorf("%T is no TCP listener", l)
+		return nil, fmt.Errorf("%T is not a TCP listener", l)
 	}
 	file, err := tcp.File()
 	if err != nil {

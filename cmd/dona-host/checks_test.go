@@ -228,7 +228,7 @@ func TestChecks(t *testing.T) {
 	// On a machine that stands still their checks may lie more than a round apart: then
 	// half of them may have left before the rest failed.
 	alarm, least := w.status().GetChecks().GetAlarm(), 2
-	if strings.Contains(alarm, "within one round") {
+	if strings.Contains(alarm, "within one check round") {
 		least = 4
 	}
 	t.Logf("the alarm: %s", alarm)

@@ -80,7 +80,7 @@ func TestBadData(t *testing.T) {
 		{"of zero length", "empty", nil},
 		{"another file", "not a bbolt file", []byte(strings.Repeat("not a store\n", 1000))},
 		{"with both heads flipped", "", heads},
-		{"of a newer format", "format 99, this program knows format 1", fromTomorrow},
+		{"of a newer format", "format 99, but this version supports format 1", fromTomorrow},
 	} {
 		if err := os.WriteFile(name, c.bad, 0o600); err != nil {
 			t.Fatal(err)

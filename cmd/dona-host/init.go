@@ -62,7 +62,7 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 		prepareUsage(verb, stdout)
 		return exitOK
 	case err == nil && dir == "":
-		err = errors.New("it wants a directory")
+		err = errors.New("a directory argument is required")
 	case err == nil:
 		if wrong := limits.Name(*name); wrong != nil {
 			err = fmt.Errorf("--name %w", wrong)
@@ -71,7 +71,7 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 		}
 	}
 	if err != nil {
-		_, _ = fmt.Fprintf(stderr, "dona-host %s: %s; dona-host %s --help says how\n", verb, err, verb)
+		_, _ = fmt.Fprintf(stderr, "dona-host %s: %s; see dona-host %s --help\n", verb, err, verb)
 		return exitUsage
 	}
 	if dir, err = filepath.Abs(dir); err == nil {
@@ -117,26 +117,24 @@ func quoted(path string) string {
 
 func prepareUsage(verb string, w io.Writer) {
 	if verb == "operator" {
-		_, _ = fmt.Fprintf(w, `dona-host operator DIR gives an operator of the host in DIR a fresh identity, for a day.
-It works while the host does not run; a host that runs gives one for a token, which
-another operator makes: dona svid token create --path admin/NAME.
+		_, _ = fmt.Fprintf(w, `dona-host operator DIR issues a new operator identity, valid for 24 hours, for the host
+in DIR. The host must be stopped. While it is running, ask another operator for a token
+instead: dona svid token create --path admin/NAME.
 
-  --name NAME       of the operator (%s)
-  --new-authority   first put another authority into the place of the one there is, when
-                    its key is lost or it has ended: the one of identity.ca_cert, or a new
-                    one. Who has an SVID needs a token then, and a new one
+  --name NAME       operator name (%s)
+  --new-authority   first replace a lost or expired CA with the one in identity.ca_cert, or
+                    with a generated one. All clients must re-enroll with a new token
   --new-attestation-key
-                    forget the attestation key, which is lost, and have the next start
-                    take the one of audit.key_file, or make one. Who verifies has to be
-                    given its public half
+                    replace a lost attestation key: the next start loads audit.key_file
+                    or generates a key. Verifiers need the new public key
 `, defaultOperator)
 		return
 	}
-	_, _ = fmt.Fprintf(w, `dona-host init DIR prepares a secured host in DIR, which must not be there or be empty:
-the authority of its trust domain, the identity of its operator, and %s.
+	_, _ = fmt.Fprintf(w, `dona-host init DIR sets up a host with mTLS in DIR, which must be empty or not exist.
+It creates the trust domain's CA, an operator identity and %s.
 
   --trust-domain NAME   SPIFFE trust domain (%s)
-  --name NAME           of the operator (%s)
+  --name NAME           operator name (%s)
 `, configFile, config.Defaults().TrustDomain, defaultOperator)
 }
 
@@ -152,7 +150,7 @@ func initialise(dir, domain, name string, stdout, stderr io.Writer) (err error) 
 		return err
 	}
 	if len(there) > 0 {
-		return fmt.Errorf("%w: %s is not empty (it has %s); name a directory that is, or that is not there", store.ErrRefused, dir, there[0].Name())
+		return fmt.Errorf("%w: %s is not empty (contains %s); specify an empty or new directory", store.ErrRefused, dir, there[0].Name())
 	}
 	defer func() {
 		if err != nil { // nothing of it was there before
@@ -172,7 +170,7 @@ func initialise(dir, domain, name string, stdout, stderr io.Writer) (err error) 
 trust_domain: %s
 data_dir: %s
 
-# Other machines reach the host when it listens on more than loopback.
+# Use non-loopback addresses to accept connections from other machines.
 grpc:
   listen: %s
 http:
@@ -185,22 +183,21 @@ http:
 	if err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(stdout, `made %[1]s, with
+	_, _ = fmt.Fprintf(stdout, `created %[1]s, with
   %[2]s: the configuration
-  %[3]s: the host's state, and in its folder ca the authority's key: keep it to yourself
-  %[4]s/%[5]s: the identity %[6]s, valid for a day
+  %[3]s: the host's state; its ca directory contains the CA key, so keep it private
+  %[4]s/%[5]s: the identity %[6]s, valid for 24 hours
 
 Now start the host:
   dona-host --config %[7]s
 
-and in another terminal, be its operator:
+In another terminal, connect as the operator:
   export DONA_IDENTITY=%[8]s
   dona services
-  dona svid token create --service checkout     (lets a workload have its identity)
+  dona svid token create --service checkout     (creates a join token for a workload)
 
-dona svid renew replaces the identity by its next one, for an hour at a time unless
-identity.ttl says otherwise. Once it has expired, stop the host and run dona-host operator %[9]s --name %[5]s.
-`, dir, configFile, dataFolder, adminFolder, name, o.ID,
+Renew the identity with dona svid renew; each renewal is valid for identity.ttl (default
+one hour). If it expires, stop the host and run dona-host operator %[9]s --name %[5]s.`, dir, configFile, dataFolder, adminFolder, name, o.ID,
 		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir))
 	return nil
 }
@@ -212,9 +209,9 @@ func operator(dir string, req host.OperatorRequest, stdout, stderr io.Writer) er
 		return err
 	}
 	if req.NewAuthority {
-		_, _ = fmt.Fprintln(stdout, "another authority signs from now on; hosts and operators and workloads that know the one before alone do not trust it: give each a new SVID, and hosts that share the store its key")
+		_, _ = fmt.Fprintln(stdout, "replaced the CA; issue a new SVID to every host, operator and workload, and copy the new CA key to all hosts that share the store")
 	}
-	_, _ = fmt.Fprintf(stdout, "%s has the identity %s, valid for a day\n", filepath.Join(dir, adminFolder, req.Name), o.ID)
+	_, _ = fmt.Fprintf(stdout, "%s contains the identity %s, valid for 24 hours\n", filepath.Join(dir, adminFolder, req.Name), o.ID)
 	return nil
 }
 

@@ -132,7 +132,7 @@ func parsed(t *testing.T, cert, key, bundle []byte) (w workload) {
 func (w workload) tls() *tls.Config {
 	return tlsconfig.MTLSClientConfig(w, w, tlsconfig.AdaptMatcher(func(id spiffeid.ID) error {
 		if !strings.HasPrefix(id.Path(), "/host/") {
-			return errors.New("no host answers")
+			return errors.New("no response from")
 		}
 		return nil
 	}))
@@ -354,7 +354,7 @@ func TestNewAuthority(t *testing.T) {
 	if out, code := tool(t, nil, name, "init", filepath.Join(dir, "x"), "--new-authority"); code != exitUsage {
 		t.Errorf("of a host that is not there yet: %d: %s", code, out)
 	}
-	if out, code := tool(t, nil, name, "operator", dir, "--new-authority", "--name", "ann"); code != exitOK || !strings.Contains(out, "another authority signs") {
+	if out, code := tool(t, nil, name, "operator", dir, "--new-authority", "--name", "ann"); code != exitOK || !strings.Contains(out, "replaced the CA") {
 		t.Fatalf("%d: %s", code, out)
 	}
 	p.start()
@@ -422,7 +422,7 @@ func TestNewAttestationKey(t *testing.T) {
 	}
 	public := filepath.Join(dir, "data", "attestation.pem")
 	p.start()
-	until(t, "the store to know the key", func() bool { return strings.Contains(p.log.String(), "made the attestation key") })
+	until(t, "the store to know the key", func() bool { return strings.Contains(p.log.String(), "generated the attestation key") })
 	if out, code := verify(public); code != 0 {
 		t.Fatalf("%d: %s", code, out)
 	}
@@ -440,7 +440,7 @@ func TestNewAttestationKey(t *testing.T) {
 	if out, code := verify(""); code != 5 || !strings.Contains(out, "signer") {
 		t.Errorf("with the key from before: %d: %s", code, out)
 	}
-	if out, code := verify(public); code != 0 || !strings.Contains(out, "which was seen before") {
+	if out, code := verify(public); code != 0 || !strings.Contains(out, "continues from the saved checkpoint") {
 		t.Errorf("with the new key: %d: %s", code, out)
 	}
 	p.kill()

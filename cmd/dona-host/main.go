@@ -73,7 +73,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	case errors.As(err, &wrong):
 		return badConfig(stderr, err)
 	case errors.Is(err, store.ErrRefused):
-		log.Error("refused for safety", "error", err)
+		log.Error("safety check failed", "error", err)
 		return exitRefused
 	case err != nil:
 		log.Error("failed", "error", err)
@@ -85,7 +85,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 }
 
 func badConfig(stderr io.Writer, err error) int {
-	_, _ = fmt.Fprintf(stderr, "dona-host: the configuration does not hold, nothing was started:\n%s\n", err)
+	_, _ = fmt.Fprintf(stderr, "dona-host: invalid configuration:\n%s\n", err)
 	return exitConfig
 }
 
@@ -118,7 +118,7 @@ func parse(args, environ []string, stdout, stderr io.Writer) (file string, given
 		err = fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	if err != nil {
-		_, _ = fmt.Fprintf(stderr, "dona-host: %s; dona-host --help lists the flags\n", err)
+		_, _ = fmt.Fprintf(stderr, "dona-host: %s; see dona-host --help\n", err)
 		return "", nil, true, exitUsage
 	}
 	if *version {
@@ -140,10 +140,12 @@ func env(environ []string, name string) string {
 }
 
 func usage(w io.Writer) {
-	_, _ = fmt.Fprint(w, "dona-host runs the control plane.\n\n  dona-host --dev              on this machine, nothing to configure\n  dona-host --config FILE\n"+
-		"  dona-host init DIR           prepare a secured host in DIR: authority, operator, configuration\n"+
-		"  dona-host operator DIR       a fresh identity for its operator, while the host does not run\n\n")
-	_, _ = fmt.Fprintf(w, "  --%-22s %s [DONA_CONFIG]\n", "config FILE", "settings in YAML")
+	_, _ = fmt.Fprint(w, "dona-host runs the control plane.\n\n"+
+		"  dona-host --dev              run locally, without configuration\n"+
+		"  dona-host --config FILE\n"+
+		"  dona-host init DIR           set up a host with mTLS in DIR: CA, operator identity, configuration\n"+
+		"  dona-host operator DIR       issue a new operator identity while the host is stopped\n\n")
+	_, _ = fmt.Fprintf(w, "  --%-22s %s [DONA_CONFIG]\n", "config FILE", "YAML configuration file")
 	for _, s := range config.Settings() {
 		if s.Flag == "" {
 			continue

@@ -73,7 +73,7 @@ func (c *crowd) refused(at int, what string) {
 
 // refusesHard is what hosts say of themselves while hard writes wait for more replicas than
 // are there.
-const refusesHard = "hard writes are refused: they wait for "
+const refusesHard = "durable writes are rejected: they require "
 
 // TestFailovers (S1, S2, S5, S6, S8): two hosts over Sentinels, 50 clients. The master
 // is killed, stopped, moved twice; a replica is away, the count of replicas lowered on

@@ -66,7 +66,7 @@ func (b *bootstrap) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	defer func() {
 		if p := recover(); p != nil {
 			b.log.Error("a call panicked", "method", info.FullMethod, "panic", p, "stack", string(debug.Stack()))
-			err = status.Error(codes.Internal, "the host failed; its log says why")
+			err = status.Error(codes.Internal, "internal error; see the host log")
 		}
 	}()
 	// One's own first: who is refused by that takes nothing from the others.

@@ -66,7 +66,7 @@ func (g *guard) placed(ctx context.Context, who caller, rule Rule) error {
 		want = cmp.Or(named, want)
 	}
 	if want != "" && who.id.Environment != want {
-		return refusal.New(refusal.Denied, "this identity is of environment %s, and this host serves %s", who.id.Environment, want)
+		return refusal.New(refusal.Denied, "this identity belongs to environment %s, but this host serves %s", who.id.Environment, want)
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (g *guard) overheard(method string, v *visitor) error {
 			return nil
 		}
 	}
-	return status.Error(codes.PermissionDenied, "this host speaks plaintext, in which credentials of proxies go to loopback alone: give the hosts identities, and workers theirs")
+	return status.Error(codes.PermissionDenied, "proxy credentials are sent in plaintext only over loopback; configure mTLS on hosts and workers")
 }
 
 func (c caller) may(roles []Role) bool {
@@ -131,7 +131,7 @@ func (c caller) service() string {
 // another. The answer is the same whether or not there is one of that name.
 func (c caller) is(kind identity.Kind, field, name string) error {
 	if c.id.Kind == kind && c.id.Name != name {
-		return refusal.New(refusal.Denied, "%s is not this caller's: its identity speaks for itself alone", field)
+		return refusal.New(refusal.Denied, "%s does not match the caller's identity", field)
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (l *limiters) take(method, actor string, rule Rule) time.Duration {
 }
 
 func tooOften(rule Rule, wait time.Duration) error {
-	s := status.Newf(codes.ResourceExhausted, "called too often: allowed are %g a second with a burst of %d", rule.Rate, rule.Burst)
+	s := status.Newf(codes.ResourceExhausted, "rate limit exceeded: %g calls per second with a burst of %d", rule.Rate, rule.Burst)
 	if with, err := s.WithDetails(&errdetails.RetryInfo{RetryDelay: durationpb.New(wait)}); err == nil {
 		s = with
 	}

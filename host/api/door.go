@@ -59,7 +59,7 @@ func ServerTLS(id Identity, domain spiffeid.TrustDomain) *tls.Config {
 // domain.
 func named(peer spiffeid.ID, domain spiffeid.TrustDomain) (identity.ID, error) {
 	if peer.TrustDomain() != domain {
-		return identity.ID{}, fmt.Errorf("the peer is of another trust domain than %s", domain)
+		return identity.ID{}, fmt.Errorf("the peer is not in trust domain %s", domain)
 	}
 	id, err := identity.ParseID(peer.String())
 	if err != nil {
@@ -99,8 +99,8 @@ func newDoor(o Options, m *metrics) *door {
 }
 
 var (
-	errFull     = errors.New("the host has as many connections as it may have")
-	errPeerFull = errors.New("this identity has as many connections from this address as it may have")
+	errFull     = errors.New("the host's connection limit is reached")
+	errPeerFull = errors.New("the connection limit for this identity and address is reached")
 )
 
 // ServerHandshake lets a connection in, or not.
@@ -225,7 +225,7 @@ type visitor struct {
 // know takes the identity from a certificate that the handshake has verified.
 func (v *visitor) know(certs []*x509.Certificate) error {
 	if len(certs) == 0 {
-		return errors.New("the peer has sent no certificate")
+		return errors.New("the peer sent no certificate")
 	}
 	peer, err := x509svid.IDFromCert(certs[0])
 	if err != nil {
@@ -272,8 +272,8 @@ func (v *visitor) look() {
 }
 
 var (
-	errExpired   = status.Error(codes.Unauthenticated, "the certificate of this connection has expired: connect again with a new one")
-	errUntrusted = status.Error(codes.Unauthenticated, "the certificate of this connection is no longer trusted: connect again with a new one")
+	errExpired   = status.Error(codes.Unauthenticated, "the client certificate has expired; reconnect with a new one")
+	errUntrusted = status.Error(codes.Unauthenticated, "the client certificate is no longer trusted; reconnect with a new one")
 )
 
 func (v *visitor) judge(now time.Time) error {

@@ -42,7 +42,7 @@ func answer(log hclog.Logger, method string, err error) error {
 	var refused *refusal.Error
 	if errors.As(err, &refused) {
 		if refused.Cause != nil {
-			log.Warn("call refused", "method", method, "error", refused.Text, "cause", refused.Cause)
+			log.Warn("call rejected", "method", method, "error", refused.Text, "cause", refused.Cause)
 		}
 		return refusedStatus(refused).Err()
 	}
@@ -53,26 +53,26 @@ func answer(log hclog.Logger, method string, err error) error {
 	case errors.Is(err, context.Canceled):
 		return status.Error(codes.Canceled, "the call was cancelled")
 	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.DeadlineExceeded, "the call's deadline passed")
+		return status.Error(codes.DeadlineExceeded, "deadline exceeded")
 	case errors.Is(err, store.ErrTooLarge):
-		return status.Error(codes.ResourceExhausted, "the request needs a larger transaction than the store takes")
+		return status.Error(codes.ResourceExhausted, "the request exceeds the store's transaction size limit")
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed):
-		log.Error("the store takes no writes", "method", method, "error", err)
+		log.Error("the store is rejecting writes", "method", method, "error", err)
 		return status.Error(codes.Unavailable, clip(err.Error()))
 	case errors.Is(err, store.ErrUnknown):
 		// The rest of the text names servers, which are nobody's business.
 		log.Error("a write was not confirmed", "method", method, "error", err)
-		return status.Error(codes.Unavailable, "outcome unknown: the write was sent and not confirmed; send the same request again")
+		return status.Error(codes.Unavailable, "outcome unknown: the write was sent but not confirmed; retry the same request")
 	case errors.Is(err, store.ErrUnavailable), errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused):
-		log.Error("the store cannot be used", "method", method, "error", err)
-		return status.Error(codes.Unavailable, "the store cannot be used now; the host's log and status say why")
+		log.Error("the store is unavailable", "method", method, "error", err)
+		return status.Error(codes.Unavailable, "the store is unavailable; see the host log or run dona store info")
 	}
 	if errors.Is(err, store.ErrDamaged) {
-		log.Error("a record is damaged", "method", method, "error", err)
-		return status.Error(codes.Internal, "a record that this needs is damaged: dona store check names it, and the host's log")
+		log.Error("corrupt record", "method", method, "error", err)
+		return status.Error(codes.Internal, "a required record is corrupt; run dona store check or see the host log")
 	}
 	log.Error("call failed", "method", method, "error", err)
-	return status.Error(codes.Internal, "the host failed; its log says why")
+	return status.Error(codes.Internal, "internal error; see the host log")
 }
 
 func refusedStatus(e *refusal.Error) *status.Status {

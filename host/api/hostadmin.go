@@ -64,7 +64,7 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 	}
 	frozen, err := s.Sessions.Alarms(ctx)
 	for _, a := range frozen {
-		h.Alarms = append(h.Alarms, fmt.Sprintf("removals of %s are frozen until %s: %s, %d endpoints held",
+		h.Alarms = append(h.Alarms, fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
 			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held))
 	}
 	return err

@@ -16,9 +16,9 @@ func (s *HostAdmin) issuer() (*identity.Issuer, error) {
 	case s.Identities != nil:
 		return s.Identities, nil
 	case s.Sessions == nil:
-		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Text: "this host waits for its store; its log and status say why: try another host, or again later"}
+		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Text: "this host is waiting for its store (see its log or status); try another host or retry later"}
 	}
-	return nil, refusal.New(refusal.Precondition, "this host issues no identities: start it with bootstrap.listen set, such as --bootstrap-listen 127.0.0.1:7601")
+	return nil, refusal.New(refusal.Precondition, "this host does not issue identities; set bootstrap.listen, for example with --bootstrap-listen 127.0.0.1:7601")
 }
 
 // CreateToken makes a token for one identity. Its text is in this answer and nowhere
@@ -55,7 +55,7 @@ func (s *HostAdmin) RolloverCA(ctx context.Context, req *donav1.RolloverCAReques
 		donav1.RolloverCARequest_STEP_DROP:     (*identity.Issuer).Drop,
 	}[req.Step]
 	if !known {
-		return nil, refusal.Field("step", "is %d: allowed are STEP_PREPARE, STEP_ACTIVATE, STEP_RETIRE and STEP_DROP", int32(req.Step))
+		return nil, refusal.Field("step", "must be STEP_PREPARE, STEP_ACTIVATE, STEP_RETIRE or STEP_DROP, got %d", int32(req.Step))
 	}
 	issuer, err := s.issuer()
 	if err != nil {
@@ -85,11 +85,11 @@ type renewals struct {
 // IssueSvid issues the caller's next SVID, for the identity that it has.
 func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) (*donav1.IssueSvidResponse, error) {
 	if req.BootstrapToken != "" {
-		return nil, refusal.Field("bootstrap_token", "is set: tokens are taken at the bootstrap listener, here the caller's own SVID stands for one")
+		return nil, refusal.Field("bootstrap_token", "is accepted only by the bootstrap listener; this listener authenticates the caller by its SVID")
 	}
 	caller := who(ctx).id
 	if caller.Kind == "" {
-		return nil, refusal.New(refusal.Precondition, "the caller has no SVID to renew: get the first one for a token, at the bootstrap listener")
+		return nil, refusal.New(refusal.Precondition, "the caller has no SVID to renew; enroll with a token at the bootstrap listener")
 	}
 	issuer, err := r.host.issuer()
 	if err != nil {

@@ -20,23 +20,23 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dona_rpc_total", Help: "Calls that ended, by method and gRPC code. A stream counts when it ends.",
+			Name: "dona_rpc_total", Help: "Completed calls, by method and gRPC code. Streams are counted when they close.",
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "dona_rpc_seconds", Help: "How long calls took, by method. A stream's is its life.",
+			Name: "dona_rpc_seconds", Help: "Call duration, by method. For streams, the lifetime of the stream.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, 1, 10, 60, 600},
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "dona_rpc_panics_total", Help: "Calls that panicked and were contained.",
+			Name: "dona_rpc_panics_total", Help: "Panics recovered in call handlers.",
 		}),
 		connections: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "dona_grpc_connections", Help: "Connections to the gRPC services, those in their handshake included; 0 with dev, where nobody counts.",
+			Name: "dona_grpc_connections", Help: "Open gRPC connections, including handshakes in progress. Always 0 in dev mode.",
 		}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dona_grpc_connections_refused_total", Help: "Connections that were not let in: handshake (no identity that holds), full, peer_full.",
+			Name: "dona_grpc_connections_refused_total", Help: "Rejected connections, by reason: handshake (no valid identity), full, peer_full.",
 		}, []string{"reason"}),
 		shed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "dona_rpc_shed_total", Help: "Calls refused because memory ran out.",
+			Name: "dona_rpc_shed_total", Help: "Calls rejected because of memory pressure.",
 		}),
 	}
 	for _, reason := range []string{"handshake", "full", "peer_full"} {

@@ -59,9 +59,9 @@ func (p parsing) take(v any) note {
 func (n note) judge(most int) error {
 	switch {
 	case n.bytes > most:
-		return status.Errorf(codes.ResourceExhausted, "the message has %d bytes: allowed are at most %d", n.bytes, most)
+		return status.Errorf(codes.ResourceExhausted, "the message is too large: %d bytes, maximum %d", n.bytes, most)
 	case n.err != nil:
-		return status.Error(codes.InvalidArgument, clip("the message does not parse: "+n.err.Error()))
+		return status.Error(codes.InvalidArgument, clip("cannot parse the message: "+n.err.Error()))
 	}
 	return nil
 }

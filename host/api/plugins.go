@@ -78,7 +78,7 @@ func (s *HostAdmin) TailPluginLogs(req *donav1.TailPluginLogsRequest, stream don
 		return err
 	}
 	if req.Last > maxTail {
-		return refusal.Field("last", "is %d: allowed are 0 (%d) to %d", req.Last, defaultTail, maxTail)
+		return refusal.Field("last", "must be between 0 (default %[2]d) and %[3]d, got %[1]d", req.Last, defaultTail, maxTail)
 	}
 	last := int(req.Last)
 	if last == 0 {
@@ -102,7 +102,7 @@ func (s *HostAdmin) TailPluginLogs(req *donav1.TailPluginLogsRequest, stream don
 		out := &donav1.PluginLogLine{UnixMs: l.Time.UnixMilli(), Level: l.Level, Text: l.Text, Generation: l.Generation}
 		if l.Missed > 0 {
 			gap := &donav1.PluginLogLine{UnixMs: out.UnixMs, Level: "warn", Generation: l.Generation,
-				Text: fmt.Sprintf("%d lines are missing here: they came faster than they were read", l.Missed)}
+				Text: fmt.Sprintf("%d lines dropped because the reader was too slow", l.Missed)}
 			if broken = stream.Send(gap); broken != nil {
 				return broken
 			}
@@ -138,7 +138,7 @@ func (s *HostAdmin) ask(ctx context.Context, kind string, req *donav1.PluginRequ
 func (s *HostAdmin) known(kind, name string) (plugins.ID, error) {
 	id := plugins.ID{Kind: plugins.Kind(kind), Name: name}
 	if !slices.Contains(pluginKinds, kind) {
-		return id, refusal.Field("kind", "is %s: allowed are %s", limits.QuoteOrEmpty(kind), strings.Join(pluginKinds, ", "))
+		return id, refusal.Field("kind", "must be one of %[2]s, got %[1]s", limits.QuoteOrEmpty(kind), strings.Join(pluginKinds, ", "))
 	}
 	if err := refusal.Check("name", limits.Name(name)); err != nil {
 		return id, err
@@ -157,14 +157,14 @@ func (s *HostAdmin) noPlugin(id plugins.ID) error {
 			names = append(names, p.GetName())
 		}
 	}
-	there := "there is none of this kind"
+	there := "none of this kind is installed"
 	if more := len(names) - namesShown; more > 0 {
 		names = append(names[:namesShown], fmt.Sprintf("%d more", more))
 	}
 	if len(names) > 0 {
-		there = "there are " + strings.Join(names, ", ")
+		there = "available: " + strings.Join(names, ", ")
 	}
-	return refusal.New(refusal.NotFound, "there is no %s plugin %s: %s", id.Kind, limits.Quote(id.Name), there)
+	return refusal.New(refusal.NotFound, "unknown %s plugin %s; %s", id.Kind, limits.Quote(id.Name), there)
 }
 
 func (s *HostAdmin) pluginStatus(ctx context.Context, id plugins.ID) (*donav1.PluginStatus, error) {
@@ -188,11 +188,11 @@ func (s *HostAdmin) pluginRefused(ctx context.Context, id plugins.ID, err error)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, plugins.ErrFollowers):
-		return refusal.New(refusal.Exhausted, "%d clients follow the log of %s, and no more may: end one of them, or read it without following", plugins.MaxFollowers, id)
+		return refusal.New(refusal.Exhausted, "the limit of %d clients following the log of %s is reached; close one, or read without following", plugins.MaxFollowers, id)
 	}
 	text := strings.Join(strings.Fields(err.Error()), " ") // in one line, whatever the plugin said
 	if errors.Is(err, plugins.ErrAway) {
-		text += fmt.Sprintf("; cure that, then bring it back with: dona plugin reset %s", id)
+		text += fmt.Sprintf("; fix the cause, then run: dona plugin reset %s", id)
 	}
 	return &refusal.Error{Kind: refusal.Precondition, Reason: "plugin", Text: text}
 }

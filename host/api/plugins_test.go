@@ -152,7 +152,7 @@ func TestBadPluginRequests(t *testing.T) {
 		{"upper case", "Analysis", "prometheus", codes.InvalidArgument, "kind"},
 		{"unknown", "analysis", "nope", codes.NotFound, "there are prometheus"},
 		{"of another kind", "strategy", "prometheus", codes.NotFound, "there are least-connections, round-robin"},
-		{"a kind without plugins", "probe", "http", codes.NotFound, "there is none of this kind"},
+		{"a kind without plugins", "probe", "http", codes.NotFound, "none of this kind is installed"},
 		{"the longest name", "analysis", strings.Repeat("x", 128), codes.NotFound, "there are prometheus"},
 	}
 	for _, n := range names {
@@ -338,7 +338,7 @@ func TestTailPluginLogs(t *testing.T) {
 		if l := got[0]; l.UnixMs != at.UnixMilli() || l.Level != "info" || l.Text != "one a=1" || l.Generation != 3 {
 			t.Errorf("the first line is %v", l)
 		}
-		if l := got[1]; l.Level != "warn" || !strings.HasPrefix(l.Text, "7 lines are missing here") {
+		if l := got[1]; l.Level != "warn" || !strings.HasPrefix(l.Text, "7 lines dropped") {
 			t.Errorf("the gap is %v", l)
 		}
 		if l := got[2]; l.Level != "error" || l.Text != "two" {

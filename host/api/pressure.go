@@ -71,7 +71,7 @@ func class(rule Rule, req any) Class {
 }
 
 func shed() error {
-	s := status.New(codes.ResourceExhausted, "this host is short of memory and refuses what can wait: try another host, or again later")
+	s := status.New(codes.ResourceExhausted, "this host is low on memory and is shedding load; try another host or retry later")
 	if with, err := s.WithDetails(&errdetails.ErrorInfo{Reason: "memory", Domain: "dona"}, &errdetails.RetryInfo{RetryDelay: durationpb.New(5 * time.Second)}); err == nil {
 		s = with
 	}

@@ -68,7 +68,7 @@ const defaultSendTimeout = 10 * time.Second
 // recover, identity, table, rate, size, deadline.
 func New(o Options) (*grpc.Server, error) {
 	if (o.Identity == nil) != (o.Dev || o.Plaintext) {
-		return nil, errors.New("api: callers either have identities or are let in without: one of Identity, Dev and Plaintext")
+		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
 	o.Bounds = o.Bounds.filled()
 	g := &guard{dev: o.Dev, plaintext: o.Plaintext, waiting: o.ControlPlane == nil, log: o.Logger, limiters: newLimiters(), parsing: newParsing(snapshot.Codec()),
@@ -146,7 +146,7 @@ func (g *guard) admit(ctx context.Context, method string, stream bool, req any) 
 		return ctx, rule, nil, status.Error(codes.PermissionDenied, "this identity may not call this method")
 	}
 	if g.waiting && needsStore(method) {
-		return ctx, rule, nil, status.Error(codes.Unavailable, "this host waits for its store; its log and status say why: try another host, or again later")
+		return ctx, rule, nil, status.Error(codes.Unavailable, "this host is waiting for its store (see its log or status); try another host or retry later")
 	}
 	if err := g.overheard(method, v); err != nil {
 		return ctx, rule, nil, err
@@ -162,7 +162,7 @@ func (g *guard) admit(ctx context.Context, method string, stream bool, req any) 
 		return ctx, rule, nil, tooOften(rule, wait)
 	}
 	if v != nil && !v.door.start(v.seat) {
-		return ctx, rule, nil, status.Errorf(codes.ResourceExhausted, "this identity has %d calls under way from this address, as many as it may have", v.door.caps.StreamsPerPeer)
+		return ctx, rule, nil, status.Errorf(codes.ResourceExhausted, "the limit of %d concurrent calls for this identity and address is reached", v.door.caps.StreamsPerPeer)
 	}
 	return context.WithValue(ctx, callerKey{}, who), rule, v, nil
 }
@@ -240,7 +240,7 @@ func (g *guard) recover(method string, err *error) {
 	if p := recover(); p != nil {
 		g.metrics.panics.Inc()
 		g.log.Error("a call panicked", "method", method, "panic", p, "stack", string(debug.Stack()))
-		*err = status.Error(codes.Internal, "the host failed; its log says why")
+		*err = status.Error(codes.Internal, "internal error; see the host log")
 	}
 }
 
@@ -273,7 +273,7 @@ func (s *guarded) SendMsg(m any) error {
 		return s.ctx.Err()
 	case <-late.C:
 		return &refusal.Error{Kind: refusal.Exhausted, Reason: "resume",
-			Text: "nothing was read from this stream for " + s.within.String() + ": call again to go on"}
+			Text: "the client did not read from this stream for " + s.within.String() + "; reopen it to resume"}
 	}
 }
 

@@ -34,18 +34,18 @@ var ErrNothingToAdopt = errors.New("there is nothing to adopt")
 // first thing written to the new generation: before that the store takes no writes.
 func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreRequest) (*donav1.HostStatus, error) {
 	if strings.TrimSpace(req.Reason) == "" {
-		return nil, refusal.Field("reason", "is empty: say why what the store lacks is given up; it is kept in the audit log")
+		return nil, refusal.Field("reason", "is required: explain for the audit log why the data loss is accepted")
 	}
 	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil {
 		return nil, err
 	}
 	if s.Operate.Adopt == nil {
-		return nil, refusal.New(refusal.Precondition, "the store is %s: it is this host's own and never foreign, there is nothing to adopt", s.Store.Info().Backend)
+		return nil, refusal.New(refusal.Precondition, "the %s store is local to this host and cannot be foreign; there is nothing to adopt", s.Store.Info().Backend)
 	}
 	err := s.Operate.Adopt(ctx, actor(ctx), req.Reason)
 	switch {
 	case errors.Is(err, ErrNothingToAdopt):
-		return nil, refusal.New(refusal.Precondition, "the store holds what this host knows (%s): there is nothing to adopt", s.Store.Info().State)
+		return nil, refusal.New(refusal.Precondition, "the store is consistent with this host (%s); there is nothing to adopt", s.Store.Info().State)
 	case err != nil && away(err):
 		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: err,
 			Text: "nothing was adopted: the store is " + strings.TrimPrefix(s.Store.Info().State, "store: ")}
@@ -58,7 +58,7 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 		return nil, err
 	}
 	if recorded != nil {
-		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, and the audit entry is not written yet; it is tried again: %v", recorded))
+		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded))
 	}
 	return h, nil
 }
@@ -86,7 +86,7 @@ const chunkLen = 256 << 10
 // everything goes on. A backup without the digest at its end is not whole.
 func (s *HostAdmin) BackupStore(_ *donav1.BackupStoreRequest, stream donav1.HostAdmin_BackupStoreServer) error {
 	if s.Operate.Backup == nil {
-		return refusal.New(refusal.Precondition, "the store is on Redis, whose own backups these are: save the server's append-only directory (appenddirname, after BGREWRITEAOF); docs/operations.md says how to restore it")
+		return refusal.New(refusal.Precondition, "the store is on Redis; back up the server's append-only directory (appenddirname, after BGREWRITEAOF) instead; see docs/operations.md for the restore procedure")
 	}
 	w := &chunkWriter{stream: stream, sum: sha256.New()}
 	if err := s.Operate.Backup(w); err != nil {

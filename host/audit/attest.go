@@ -41,21 +41,21 @@ type Question struct {
 func (q Question) Check() error {
 	if q.Chain != HostChain && q.Chain != PoolChain {
 		if err := limits.Service(q.Chain); err != nil {
-			return refusal.Field("service", "%v; or one of %s, %s", err, HostChain, PoolChain)
+			return refusal.Field("service", "%v; %s and %s are also accepted", err, HostChain, PoolChain)
 		}
 	}
 	const most = math.MaxInt64 / 1000
 	switch {
 	case q.FromUnix < 0 || q.FromUnix >= most:
-		return refusal.Field("from_unix", "is %d: allowed are 0 and unix seconds", q.FromUnix)
+		return refusal.Field("from_unix", "must be 0 or a time in Unix seconds, got %d", q.FromUnix)
 	case q.ToUnix < 0 || q.ToUnix >= most:
-		return refusal.Field("to_unix", "is %d: allowed are 0 and unix seconds", q.ToUnix)
+		return refusal.Field("to_unix", "must be 0 or a time in Unix seconds, got %d", q.ToUnix)
 	case q.ToUnix != 0 && q.FromUnix > q.ToUnix:
-		return refusal.Field("from_unix", "is %d, after to_unix, %d", q.FromUnix, q.ToUnix)
+		return refusal.Field("from_unix", "(%d) must not be after to_unix (%d)", q.FromUnix, q.ToUnix)
 	case q.FromSeq != 0 && q.FromUnix != 0:
-		return refusal.Field("from_seq", "is set, and so is from_unix: allowed is one of them")
+		return refusal.Field("from_seq", "and from_unix are mutually exclusive")
 	case q.MaxEntries > ReportEntries:
-		return refusal.Field("max_entries", "is %d: allowed are at most %d, 0 for that many", q.MaxEntries, ReportEntries)
+		return refusal.Field("max_entries", "must be at most %[2]d (0 selects the maximum), got %[1]d", q.MaxEntries, ReportEntries)
 	}
 	return refusal.Check("nonce", limits.Text(q.Nonce, limits.NonceLen))
 }
@@ -96,12 +96,12 @@ func (a *Attester) Report(ctx context.Context, actor string, q Question) (report
 		report = r.Encode()
 		return report, a.Signer.sign(report), nil
 	}
-	return nil, nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Text: "the store took entries back while the report was made; try again"}
+	return nil, nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Text: "the store rolled back entries while the report was being generated; try again"}
 }
 
 // damaged refuses what rests on a chain that does not hold.
 func damaged(cause error) error {
-	return &refusal.Error{Kind: refusal.Precondition, Reason: "audit", Text: "the audit log is damaged: " + cause.Error() + "; dona store check says more", Cause: cause}
+	return &refusal.Error{Kind: refusal.Precondition, Reason: "audit", Text: "the audit log is corrupt: " + cause.Error() + "; run dona store check for details", Cause: cause}
 }
 
 // page is how many entries one transaction reads.
@@ -139,7 +139,7 @@ func (a *Attester) read(ctx context.Context, q Question) (r *attest.Report, newe
 			newest, err = attest.ParseEntry(last[0].Payload)
 		}
 		if len(last) != 1 || err != nil || sha256.Sum256(last[0].Payload) != headHash {
-			return damaged(fmt.Errorf("chain %s: entry %d is not what the head says", q.Chain, r.Head.Seq))
+			return damaged(fmt.Errorf("chain %s: entry %d does not match the chain head", q.Chain, r.Head.Seq))
 		}
 		return nil
 	})
@@ -148,11 +148,11 @@ func (a *Attester) read(ctx context.Context, q Question) (r *attest.Report, newe
 	}
 	switch {
 	case r.Head.Seq == 0 && q.Chain != HostChain && q.Chain != PoolChain:
-		return nil, newest, refusal.New(refusal.NotFound, "there is no service %s", limits.Quote(q.Chain))
+		return nil, newest, refusal.New(refusal.NotFound, "service %s not found", limits.Quote(q.Chain))
 	case q.FromSeq > r.Head.Seq+1:
-		return nil, newest, refusal.New(refusal.Precondition, "from_seq is %d: the chain of %s ends with entry %d", q.FromSeq, q.Chain, r.Head.Seq)
+		return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range: the chain of %s ends at entry %d", q.FromSeq, q.Chain, r.Head.Seq)
 	case q.FromSeq != 0 && q.FromSeq < oldest:
-		return nil, newest, refusal.New(refusal.Precondition, "from_seq is %d: entries up to %d have moved to segment files, %s in the host's data directory; ask from %d on",
+		return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range: entries up to %d are archived in segment files (%s in the host's data directory); start at %d or later",
 			q.FromSeq, r.Older.LastSeq, r.Older.Segments, oldest)
 	}
 	// The entry before the first is read, too: it has the hash to begin with.
@@ -269,7 +269,7 @@ func (r *run) end(report *attest.Report) {
 
 // errMoved says that what was read is not what the store holds now: a fault took
 // back what was not durable yet.
-var errMoved = errors.New("audit: the chain moved")
+var errMoved = errors.New("audit: the chain changed concurrently")
 
 // issue makes durable all that a report is about, with the entry that it was made.
 func (a *Attester) issue(ctx context.Context, actor string, r *attest.Report, told bool) error {
@@ -319,7 +319,7 @@ func (l *Log) Older(tx store.ReadTx, chain string) (*attest.Older, error) {
 		return nil, err
 	}
 	if len(moved.GetLastHash()) != sha256.Size {
-		return nil, broken{fmt.Errorf("audit: chain %s: the record of its segment files has no hash", chain)}
+		return nil, broken{fmt.Errorf("audit: chain %s: the archive record has no hash", chain)}
 	}
 	return &attest.Older{LastSeq: moved.GetLastSeq(), LastHash: hex.EncodeToString(moved.GetLastHash()), Segments: SegmentFolder(chain)}, nil
 }

@@ -290,8 +290,8 @@ func TestReportRefuses(t *testing.T) {
 		damage func(tx store.Tx) error
 		want   string
 	}{
-		{"a flipped head", func(tx store.Tx) error { return store.Save(tx, "audit/web/head", chainHead(5, [32]byte{1})) }, "entry 5 is not what the head says"},
-		{"a missing tail", func(tx store.Tx) error { return store.Save(tx, "audit/web/head", chainHead(6, [32]byte{1})) }, "entry 6 is not what the head says"},
+		{"a flipped head", func(tx store.Tx) error { return store.Save(tx, "audit/web/head", chainHead(5, [32]byte{1})) }, "entry 5 does not match the chain head"},
+		{"a missing tail", func(tx store.Tx) error { return store.Save(tx, "audit/web/head", chainHead(6, [32]byte{1})) }, "entry 6 does not match the chain head"},
 	} {
 		a := attester(t)
 		fill(t, a, "web", 5)

@@ -37,7 +37,7 @@ const (
 
 // ErrRefused marks an entry that must not be written: an unknown kind or key,
 // invalid UTF-8, too long. The transaction that carries it is refused whole.
-var ErrRefused = errors.New("audit: entry refused")
+var ErrRefused = errors.New("audit: entry rejected")
 
 // ErrBroken marks what [Log.Check] has found wrong with a chain.
 var ErrBroken = errors.New("audit: chain broken")
@@ -121,7 +121,7 @@ func (l *Log) Append(tx store.Tx, chain string, e Entry) error {
 		return err
 	}
 	if seq != head.GetSeq()+1 {
-		return fmt.Errorf("audit: chain %s: head says %d entries, the log has %d: the chain is damaged", chain, head.GetSeq(), seq-1)
+		return fmt.Errorf("audit: chain %s is corrupt: the head records %d entries, but the log has %d", chain, head.GetSeq(), seq-1)
 	}
 	for _, ev := range e.Evidence {
 		key := blobKey(chain, sha256.Sum256(ev.Data))
@@ -149,7 +149,7 @@ func loadHead(tx store.ReadTx, chain string) (*statev1.ChainHead, error) {
 	head := new(statev1.ChainHead)
 	version, err := store.Load(tx, headKey(chain), head)
 	if err == nil && version != 0 && (head.GetSeq() == 0 || len(head.GetHash()) != sha256.Size) {
-		err = fmt.Errorf("%w: audit: the head of chain %s has no number or no hash", store.ErrDamaged, chain)
+		err = fmt.Errorf("%w: audit: the head of chain %s is missing its sequence number or hash", store.ErrDamaged, chain)
 	}
 	return head, err
 }
@@ -202,7 +202,7 @@ func (l *Log) CheckOn(tx store.ReadTx, chain string, v attest.Chain, limit int) 
 		return v, false, nil
 	}
 	if v.Seq() != headSeq || v.Hash() != headHash {
-		return v, false, broken{fmt.Errorf("audit: chain %s: ends at entry %d (%x), its head says %d (%x)",
+		return v, false, broken{fmt.Errorf("audit: chain %s: ends at entry %d (%x), but its head records %d (%x)",
 			chain, v.Seq(), v.Hash(), headSeq, headHash)}
 	}
 	return v, true, nil

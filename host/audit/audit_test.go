@@ -135,7 +135,7 @@ func TestDamageIsNamed(t *testing.T) {
 		{"a foreign line", func(tx store.Tx) error {
 			_, err := tx.Append("audit/web", fmt.Appendf(nil, `{"v":"dona-audit-v1","seq":6,"time_ms":1,"service":"web","kind":"flag.set","actor":"local:dev","detail":{},"evidence":[],"prev":"%064d"}`, 0))
 			return err
-		}, "entry 6 does not continue"},
+		}, "entry 6 does not link"},
 	} {
 		st, log := fill(t)
 		update(t, st, tc.damage)

@@ -36,14 +36,14 @@ func (g guarded) Update(ctx context.Context, d store.Durability, fn func(tx stor
 	}
 	for _, cause := range []error{store.ErrFull, store.ErrReadOnly, store.ErrClosed, store.ErrUnavailable, store.ErrForeign, store.ErrRefused} {
 		if errors.Is(err, cause) && !errors.Is(err, store.ErrUnknown) {
-			return refuse(fmt.Sprintf("the audit entry cannot be written, so nothing was done: %s", cause))
+			return refuse(fmt.Sprintf("the action was not applied because its audit entry cannot be written: %s", cause))
 		}
 	}
 	switch {
 	case errors.Is(err, store.ErrUnknown):
-		return refuse("outcome unknown: the write was sent and not confirmed; send the same request again")
+		return refuse("outcome unknown: the write was sent but not confirmed; retry the same request")
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
-		return refuse(fmt.Sprintf("outcome unknown: the audit entry was not durable within %s; look at the state, then send the same request again", Wait))
+		return refuse(fmt.Sprintf("outcome unknown: the audit entry was not durable within %s; check the current state, then retry the same request", Wait))
 	}
 	return err
 }

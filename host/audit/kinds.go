@@ -99,10 +99,10 @@ func check(chain string, e Entry) error {
 	}
 	for _, ev := range e.Evidence {
 		if len(ev.Data) > MaxEvidence {
-			return refuse("evidence %s has %d bytes: allowed are at most %d", limits.Quote(ev.Kind), len(ev.Data), MaxEvidence)
+			return refuse("evidence %s is too large: %d bytes, maximum %d", limits.Quote(ev.Kind), len(ev.Data), MaxEvidence)
 		}
 		if ev.Kind == "" || !utf8.ValidString(ev.Kind) {
-			return refuse("evidence without a kind in valid UTF-8")
+			return refuse("the evidence kind is empty or not valid UTF-8")
 		}
 	}
 	return nil

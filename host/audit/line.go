@@ -60,7 +60,7 @@ func encode(l line) ([]byte, error) {
 	b = hex.AppendEncode(b, l.prev[:])
 	b = append(b, `"}`...)
 	if len(b) > MaxLine {
-		return nil, fmt.Errorf("%w: %s in chain %s has %d bytes: allowed are at most %d", ErrRefused, l.entry.Kind, l.chain, len(b), MaxLine)
+		return nil, fmt.Errorf("%w: %s in chain %s is too large: %d bytes, maximum %d", ErrRefused, l.entry.Kind, l.chain, len(b), MaxLine)
 	}
 	return b, nil
 }

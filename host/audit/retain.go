@@ -64,7 +64,7 @@ func (r *Retention) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		if err := r.Move(ctx); err != nil && ctx.Err() == nil {
-			r.o.Logger.Warn("old audit entries stay in the store; it is tried again", "error", err)
+			r.o.Logger.Warn("cannot archive old audit entries; will retry", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -173,7 +173,7 @@ func (r *Retention) segment(ctx context.Context, chain string, through uint64) (
 			break
 		}
 		if err := end.Add(l.Payload); err != nil {
-			return false, fmt.Errorf("nothing is moved of a damaged log: %w", err)
+			return false, fmt.Errorf("cannot archive a corrupt log: %w", err)
 		}
 		text = append(append(text, l.Payload...), '\n')
 	}
@@ -205,7 +205,7 @@ func (r *Retention) segment(ctx context.Context, chain string, through uint64) (
 	if err != nil {
 		return false, err
 	}
-	r.o.Logger.Info("moved old audit entries to a segment file", "chain", chain, "first_seq", begin.Seq()+1, "last_seq", end.Seq())
+	r.o.Logger.Info("archived old audit entries to a segment file", "chain", chain, "first_seq", begin.Seq()+1, "last_seq", end.Seq())
 	return end.Seq() < through, nil
 }
 

@@ -50,7 +50,7 @@ func (l *Log) admit(chain, kind string) (goOn bool, err error) {
 		return !d.ends, nil
 	}
 	return false, &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Cause: d.cause,
-		Text: fmt.Sprintf("the audit log is damaged, so nothing was done: %v; restore a backup of the store, dona store check says more", d.cause)}
+		Text: fmt.Sprintf("the action was not applied because the audit log is corrupt: %v; run dona store check for details and restore a backup", d.cause)}
 }
 
 // Damaged lists what is wrong with chains, the chain's name in each.
@@ -112,13 +112,13 @@ func NewScrub(o ScrubOptions) (*Scrub, error) {
 		o.Logger = hclog.NewNullLogger()
 	}
 	s := &Scrub{o: o, entries: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "dona_audit_scrubbed_entries_total", Help: "Audit entries whose hash was computed again.",
+		Name: "dona_audit_scrubbed_entries_total", Help: "Audit entries whose hash was re-verified.",
 	})}
 	if o.Registerer == nil {
 		return s, nil
 	}
 	damaged := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "dona_audit_damaged_chains", Help: "Audit chains that do not hold; they take no control action.",
+		Name: "dona_audit_damaged_chains", Help: "Corrupt audit chains. Control actions on these chains are rejected.",
 	}, func() float64 { return float64(len(o.Log.Damaged())) })
 	return s, errors.Join(o.Registerer.Register(s.entries), o.Registerer.Register(damaged))
 }
@@ -217,13 +217,13 @@ func (l *Log) checkEnd(tx store.ReadTx, chain string) error {
 	case seq == 0 && len(lines) == 0:
 		return nil
 	case seq == 0:
-		return bad("its head says that it is empty, and entry %d is there", lines[0].Seq)
+		return bad("the head records an empty chain, but entry %d exists", lines[0].Seq)
 	case len(lines) == 0 || lines[0].Seq != seq:
-		return bad("entry %d, its head, is missing", seq)
+		return bad("head entry %d is missing", seq)
 	case len(lines) == 2:
-		return bad("entry %d follows its head, %d", lines[1].Seq, seq)
+		return bad("entry %d is beyond the head, %d", lines[1].Seq, seq)
 	case hashText(lines[0].Payload) != fmt.Sprintf("%x", hash):
-		return bad("entry %d is not what its head says: it was changed", seq)
+		return bad("entry %d does not match the chain head: it was changed", seq)
 	}
 	return nil
 }
@@ -254,13 +254,13 @@ func (s *Scrub) found(ctx context.Context, chain string, err error) error {
 		})
 	}
 	if s.o.Log.damage.set(chain, err, ends) {
-		s.o.Logger.Error("the audit log is damaged; the chain takes no control action until it is restored", "chain", chain, "error", err)
+		s.o.Logger.Error("the audit log is corrupt; control actions on this chain are rejected until it is restored", "chain", chain, "error", err)
 	}
 	return nil
 }
 
 func (s *Scrub) sound(chain string) {
 	if s.o.Log.damage.set(chain, nil, false) {
-		s.o.Logger.Info("the audit log holds again", "chain", chain)
+		s.o.Logger.Info("the audit log is valid again", "chain", chain)
 	}
 }

@@ -86,11 +86,11 @@ func TestScrub(t *testing.T) {
 		ends  bool // no entry can follow
 	}{
 		{"flipped", at(700, flip), "chain web: entry 701 does not continue", false},
-		{"missing", at(1200, func(lines []store.LogEntry, i int) []store.LogEntry { return append(lines[:i:i], lines[i+1:]...) }), "chain web: entry 1200 says it is number 1201", false},
+		{"missing", at(1200, func(lines []store.LogEntry, i int) []store.LogEntry { return append(lines[:i:i], lines[i+1:]...) }), "chain web: entry 1200 has the wrong sequence number 1201", false},
 		{"swapped", at(3, func(lines []store.LogEntry, i int) []store.LogEntry {
 			lines[i].Payload, lines[i+1].Payload = lines[i+1].Payload, lines[i].Payload
 			return lines
-		}), "chain web: entry 3 says it is number 4", false},
+		}), "chain web: entry 3 has the wrong sequence number 4", false},
 		{"unreadable", func(log string, lines []store.LogEntry) ([]store.LogEntry, error) {
 			if log == "audit/web" && len(lines) > 0 && lines[0].Seq == 1 {
 				return nil, errors.New("store: log audit/web: entry 7 is missing")

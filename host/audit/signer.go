@@ -50,11 +50,11 @@ func OpenSigner(file string, create bool) (*Signer, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "PRIVATE KEY" {
-		return nil, refuse("%s holds no private key in PEM; put the key back from where it is kept", file)
+		return nil, refuse("%s contains no PEM private key; restore it from a backup", file)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, refuse("%s is damaged; put the key back from where it is kept", file) // the error may show of the key
+		return nil, refuse("%s is corrupt; restore it from a backup", file) // the error may show of the key
 	}
 	key, ok := parsed.(ed25519.PrivateKey)
 	if !ok {
@@ -91,7 +91,7 @@ func (s *Signer) publish(file string) error {
 		return nil
 	}
 	if err := datadir.WriteFile(name, want); err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("public half of the attestation key: %w", err)
+		return fmt.Errorf("attestation public key: %w", err)
 	}
 	return nil
 }

@@ -19,9 +19,9 @@ func attach(c *Config, value string) error {
 		kind, name, _ := strings.Cut(id, "/")
 		switch {
 		case !slices.Contains(pluginKinds, kind) || name == "" || !filepath.IsAbs(socket):
-			return fmt.Errorf("is %q: allowed is KIND/NAME=SOCKET as the plugin prints it, such as analysis/my-check=/tmp/…, with one of the kinds %s", short(one), strings.Join(pluginKinds, ", "))
+			return fmt.Errorf("invalid value %q: expected KIND/NAME=SOCKET as printed by the plugin, such as analysis/my-check=/tmp/…, where KIND is one of %s", short(one), strings.Join(pluginKinds, ", "))
 		case all[id] != "":
-			return fmt.Errorf("names %s twice: one socket is right", id)
+			return fmt.Errorf("specifies %s twice; use one socket per plugin", id)
 		}
 		all[id] = socket
 	}

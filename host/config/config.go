@@ -124,32 +124,32 @@ var trustDomain = regexp.MustCompile(`^[a-z0-9]([a-z0-9._-]{0,253}[a-z0-9])?$`)
 func Settings() []Setting {
 	return append([]Setting{
 		{Key: "dev", Flag: "dev", Default: "false", Bool: true,
-			Help: "development: loopback only, plaintext, no identities, gRPC reflection",
+			Help: "development mode: loopback only, plaintext, no authentication, gRPC reflection",
 			set:  boolean(func(c *Config) *bool { return &c.Dev })},
 		{Key: "data_dir", Flag: "data-dir", Default: "./.dona",
-			Help: "directory of the embedded store; made with mode 0700",
+			Help: "directory for the embedded store, keys and audit archives; created with mode 0700",
 			set:  text(func(c *Config) *string { return &c.DataDir })},
 		{Key: "grpc.listen", Flag: "grpc-listen", Default: "127.0.0.1:7600",
-			Help: "address of the gRPC services",
+			Help: "listen address for the gRPC API",
 			set:  address(func(c *Config) *string { return &c.GRPCListen })},
 		{Key: "bootstrap.listen", Flag: "bootstrap-listen", Default: "127.0.0.1:7601",
-			Help: "address where identities are issued for tokens; with dev only when it is set",
+			Help: "listen address for exchanging join tokens for SVIDs; with --dev, disabled unless set",
 			set:  address(func(c *Config) *string { return &c.BootstrapListen })},
 		{Key: "bootstrap.reach", Flag: "bootstrap-reach", Default: "loopback",
-			Help: "loopback, or plaintext-over-the-network: whoever reads along there can use a token before its owner",
+			Help: "loopback or plaintext-over-the-network (insecure: tokens can be intercepted)",
 			set: func(c *Config, v string) error {
 				switch v {
 				case "loopback", "plaintext-over-the-network":
 					c.BootstrapPublic = v != "loopback"
 					return nil
 				}
-				return fmt.Errorf("is %q: allowed are loopback and plaintext-over-the-network", short(v))
+				return fmt.Errorf("must be loopback or plaintext-over-the-network, got %q", short(v))
 			}},
 		{Key: "http.listen", Flag: "http-listen", Default: "127.0.0.1:7602",
-			Help: "address of /metrics, /healthz and /readyz; TLS but with dev",
+			Help: "listen address for /metrics, /healthz and /readyz (HTTPS; HTTP with --dev)",
 			set:  address(func(c *Config) *string { return &c.HTTPListen })},
 		{Key: "http.ops_listen", Flag: "http-ops-listen", Default: "",
-			Help: "one more address of the same three, plaintext and on loopback, for what scrapes and probes on this machine",
+			Help: "additional plain HTTP loopback address for /metrics, /healthz and /readyz",
 			set: func(c *Config, v string) error {
 				if v == "" {
 					c.OpsListen = ""
@@ -158,13 +158,13 @@ func Settings() []Setting {
 				if err := address(func(c *Config) *string { return &c.OpsListen })(c, v); err != nil || loopback(v) {
 					return err
 				}
-				return fmt.Errorf("is %q: it is plaintext, so allowed are loopback addresses alone, such as 127.0.0.1:7603", short(v))
+				return fmt.Errorf("must be a loopback address such as 127.0.0.1:7603 because it is plaintext, got %q", short(v))
 			}},
 		{Key: "identity.dir", Flag: "identity-dir", Default: "",
-			Help: "directory with cert.pem, key.pem and bundle.pem of this host, which are followed; not used with dev",
+			Help: "directory with the host's cert.pem, key.pem and bundle.pem, reloaded on change; ignored with --dev",
 			set:  text(func(c *Config) *string { return &c.IdentityDir })},
 		{Key: "environment", Flag: "environment", Default: "",
-			Help: "environment that workers and checkers have to be of, the first part of their SPIFFE IDs; without it any",
+			Help: "environment required of workers and checkers (first path segment of their SPIFFE IDs); any if unset",
 			set: func(c *Config, v string) error {
 				if err := limits.OptionalName(v); err != nil {
 					return err
@@ -173,87 +173,87 @@ func Settings() []Setting {
 				return nil
 			}},
 		{Key: "grpc.plaintext", Flag: "grpc-plaintext", Default: "never",
-			Help: "never, or anyone-who-connects-is-an-operator: no TLS and no identities, for networks where nobody else is; credentials of proxies go to loopback alone even so",
+			Help: "never, or anyone-who-connects-is-an-operator (insecure: disables TLS and authentication; proxy credentials are still sent only over loopback)",
 			set: func(c *Config, v string) error {
 				if v != "never" && v != plaintextWords {
-					return fmt.Errorf("is %q: allowed are never and %s", short(v), plaintextWords)
+					return fmt.Errorf("must be never or %[2]s, got %[1]q", short(v), plaintextWords)
 				}
 				c.Plaintext = v == plaintextWords
 				return nil
 			}},
 		{Key: "grpc.max_connections", Flag: "grpc-max-connections", Default: "16384",
-			Help: "connections at once; 0 = no bound, as with dev",
+			Help: "maximum open connections; unlimited if 0 or with --dev",
 			set:  number(func(c *Config) *int { return &c.Caps.Connections }, 1<<20)},
 		{Key: "grpc.max_connections_per_peer", Flag: "grpc-max-connections-per-peer", Default: "64",
-			Help: "connections at once of one identity from one address; 0 = no bound, as with dev",
+			Help: "maximum open connections per identity and address; unlimited if 0 or with --dev",
 			set:  number(func(c *Config) *int { return &c.Caps.ConnectionsPerPeer }, 1<<20)},
 		{Key: "grpc.max_streams_per_peer", Flag: "grpc-max-streams-per-peer", Default: "1024",
-			Help: "calls under way of one identity from one address; 0 = no bound, as with dev",
+			Help: "maximum concurrent calls per identity and address; unlimited if 0 or with --dev",
 			set:  number(func(c *Config) *int { return &c.Caps.StreamsPerPeer }, 1<<20)},
 		{Key: "memory.limit", Flag: "memory-limit", Default: "",
-			Help: "memory in MiB or GiB, such as 512MiB, at whose 80, 90 and 95 % calls are refused; without it GOMEMLIMIT, or none",
+			Help: "memory limit in MiB or GiB, such as 512MiB; load is shed at 80, 90 and 95 %; defaults to GOMEMLIMIT, if set",
 			set: func(c *Config, v string) (err error) {
 				c.MemoryLimit, err = size(v)
 				return err
 			}},
 		{Key: "debug.socket", Flag: "debug-socket", Default: "",
-			Help: "path of a unix socket of mode 0600 with Go's profiles (net/http/pprof)",
+			Help: "Unix socket (mode 0600) that serves Go profiles (net/http/pprof)",
 			set: func(c *Config, v string) error {
 				if len(v) > maxSocketPath || strings.ContainsAny(v, "\n\x00") {
-					return fmt.Errorf("is %q: allowed is a path of at most %d bytes without line breaks", short(v), maxSocketPath)
+					return fmt.Errorf("must be a path of at most %[2]d bytes without line breaks, got %[1]q", short(v), maxSocketPath)
 				}
 				c.DebugSocket = v
 				return nil
 			}},
 		{Key: "store", Flag: "store", Default: "embedded",
-			Help: "where state is kept: embedded, or redis://host:port/db and its other forms",
+			Help: "storage backend: embedded, or a Redis URL such as redis://host:port/db",
 			set:  setStore},
 		{Key: "store.redis.cluster", Flag: "redis-cluster", Default: "default",
-			Help: "hosts with one name share their data on the Redis server",
+			Help: "namespace on the Redis server; hosts with the same name share their data",
 			set:  text(func(c *Config) *string { return &c.Redis.Cluster })},
 		{Key: "store.redis.replicas", Flag: "redis-replicas", Default: "0",
-			Help: "replicas that must have a hard write: all there are, the same on all hosts",
+			Help: "replicas that must confirm a durable write; set to the total replica count on every host",
 			set: func(c *Config, v string) error {
 				n, err := strconv.Atoi(v)
 				if err != nil || n < 0 || n > redis.MaxReplicas {
-					return fmt.Errorf("is %q: allowed are 0 to %d", short(v), redis.MaxReplicas)
+					return fmt.Errorf("must be between 0 and %[2]d, got %[1]q", short(v), redis.MaxReplicas)
 				}
 				c.RedisReplicas = n
 				return nil
 			}},
 		{Key: "store.redis.password_file", Flag: "redis-password-file", Default: "",
-			Help: "file of mode 0600 with the password of the user in store",
+			Help: "file (mode 0600) containing the Redis password",
 			set:  text(func(c *Config) *string { return &c.Redis.PasswordFile })},
 		{Key: "store.redis.sentinel_password_file", Flag: "redis-sentinel-password-file", Default: "",
-			Help: "file of mode 0600 with the password of the Sentinels",
+			Help: "file (mode 0600) containing the Sentinel password",
 			set:  text(func(c *Config) *string { return &c.Redis.SentinelPasswordFile })},
 		{Key: "store.redis.ca_file", Flag: "redis-ca-file", Default: "",
-			Help: "certificates in PEM that vouch for the server, with rediss",
+			Help: "PEM CA certificates for verifying the Redis server; requires rediss",
 			set:  text(func(c *Config) *string { return &c.Redis.CAFile })},
 		{Key: "store.redis.server_name", Flag: "redis-server-name", Default: "",
-			Help: "name in the server's certificate, if not that in store",
+			Help: "expected name in the Redis server's certificate, if it differs from the store URL",
 			set:  text(func(c *Config) *string { return &c.Redis.ServerName })},
 		{Key: "trust_domain", Flag: "trust-domain", Default: "dona.local",
-			Help: "SPIFFE trust domain; part of every audit chain's beginning",
+			Help: "SPIFFE trust domain; also part of each audit chain's initial hash",
 			set: func(c *Config, v string) error {
 				if !trustDomain.MatchString(v) {
-					return fmt.Errorf("is %q: allowed are 1 to 255 of a-z, 0-9 and ._-", short(v))
+					return fmt.Errorf("must be 1 to 255 characters from a-z, 0-9 and ._-, got %q", short(v))
 				}
 				c.TrustDomain = v
 				return nil
 			}},
 		{Key: "audit.key_file", Flag: "attestation-key", Default: "",
-			Help: "file of mode 0600 with the key that attestations are signed with; without it, attestation.key in the data directory, made at the first start",
+			Help: "file (mode 0600) containing the attestation signing key; if unset, attestation.key is generated in the data directory",
 			set:  text(func(c *Config) *string { return &c.AttestationKey })},
 		{Key: "audit.keep", Flag: "audit-keep", Default: "2160h",
-			Help: "how long audit entries stay in the store; older ones move to segment files in the data directory",
+			Help: "how long audit entries stay in the store before they are archived to segment files in the data directory",
 			set:  duration(func(c *Config) *time.Duration { return &c.AuditKeep }, time.Minute, 87_600*time.Hour)},
 		{Key: "audit.maxEntries", Flag: "audit-max-entries", Default: "1000000",
-			Help: "audit entries of a chain that stay in the store; the oldest above it move; 0 = any number",
+			Help: "maximum audit entries per chain in the store; older ones are archived; unlimited if 0",
 			set: func(c *Config, v string) error {
 				n, err := strconv.ParseUint(v, 10, 63)
 				if err != nil || n > 0 && n < 100 {
-					return fmt.Errorf("is %q: allowed are 0 and numbers from 100 on", short(v))
+					return fmt.Errorf("must be 0 or at least 100, got %q", short(v))
 				}
 				c.AuditMaxEntries = n
 				return nil
@@ -266,58 +266,58 @@ func Settings() []Setting {
 					c.LogLevel = v
 					return nil
 				}
-				return fmt.Errorf("is %q: allowed are trace, debug, info, warn, error", short(v))
+				return fmt.Errorf("must be trace, debug, info, warn or error, got %q", short(v))
 			}},
 		{Key: "log.json", Flag: "log-json", Default: "false", Bool: true,
-			Help: "log lines as JSON",
+			Help: "write logs as JSON",
 			set:  boolean(func(c *Config) *bool { return &c.LogJSON })},
 		{Key: "session.heartbeat", Flag: "heartbeat", Default: "5s",
-			Help: "heartbeat interval that endpoints are told; gone after three missed",
+			Help: "endpoint heartbeat interval; an endpoint expires after three missed heartbeats",
 			set:  duration(func(c *Config) *time.Duration { return &c.Heartbeat }, 50*time.Millisecond, time.Minute)},
 		{Key: "session.restart_grace", Flag: "restart-grace", Default: "10s",
-			Help: "longest wait after a start for the endpoints known before",
+			Help: "maximum time after startup to wait for known endpoints to reconnect",
 			set:  duration(func(c *Config) *time.Duration { return &c.RestartGrace }, 0, 5*time.Minute)},
 		{Key: "checks.interval", Flag: "check-interval", Default: "30s",
-			Help: "between two checks of an endpoint that is well; a third of it while one is suspect, up to ten of it while one is out",
+			Help: "health check interval; a third of this for suspect endpoints, up to ten times this for ejected ones",
 			set:  duration(func(c *Config) *time.Duration { return &c.CheckInterval }, 100*time.Millisecond, time.Hour)},
 		{Key: "checks.timeout", Flag: "check-timeout", Default: "5s",
-			Help: "how long an endpoint has to answer a check",
+			Help: "health check timeout",
 			set:  duration(func(c *Config) *time.Duration { return &c.CheckTimeout }, 10*time.Millisecond, time.Minute)},
 		{Key: "pool.lists_dir", Flag: "pool-lists-dir", Default: "",
-			Help: "directory below which upstreams of the egress plane have their lists of proxies; without it no source is a file",
+			Help: "root directory for upstream proxy lists; file sources are disabled if unset",
 			set:  text(func(c *Config) *string { return &c.PoolLists })},
 		{Key: "pool.secrets_dir", Flag: "pool-secrets-dir", Default: "",
-			Help: "directory below which a secretRef file:NAME has its credential, in a file of mode 0600; without it only env:NAME works",
+			Help: "root directory for secretRef file:NAME credentials (mode 0600); only env:NAME works if unset",
 			set:  text(func(c *Config) *string { return &c.PoolSecrets })},
 		{Key: "pool.tokens_file", Flag: "pool-tokens-file", Default: "",
-			Help: "file of mode 0600 with name:sha256 of each bearer token that may extract over HTTP; it is followed",
+			Help: "file (mode 0600) with a name:sha256 line per bearer token for HTTP extraction; reloaded on change",
 			set:  text(func(c *Config) *string { return &c.PoolTokens })},
 		{Key: "identity.ttl", Flag: "identity-ttl", Default: "1h",
-			Help: "how long an SVID is valid",
+			Help: "SVID lifetime",
 			set:  duration(func(c *Config) *time.Duration { return &c.SVIDTTL }, time.Second, 24*time.Hour)},
 		{Key: "identity.minTTL", Flag: "identity-min-ttl", Default: "5m",
-			Help: "an SVID that would be valid for less, because its authority ends, is not issued",
+			Help: "minimum SVID lifetime; issuance fails if the CA expires sooner",
 			set:  duration(func(c *Config) *time.Duration { return &c.SVIDMinTTL }, time.Second, 24*time.Hour)},
 		{Key: "identity.host_keys", Flag: "identity-host-keys", Default: "false", Bool: true,
-			Help: "make the key for a workload that sends no certificate request; it then crosses the wire",
+			Help: "generate a private key for a workload that sends no CSR; the key is sent over the network",
 			set:  boolean(func(c *Config) *bool { return &c.HostKeys })},
 		{Key: "identity.ca_cert", Flag: "identity-ca-cert", Default: "",
-			Help: "certificate of the authority, in PEM; without it one of the data directory, made at the first start",
+			Help: "PEM CA certificate; if unset, a CA is generated in the data directory",
 			set:  text(func(c *Config) *string { return &c.CACert })},
 		{Key: "identity.ca_key", Flag: "identity-ca-key", Default: "",
-			Help: "file of mode 0600 with the authority's key, in PEM",
+			Help: "file (mode 0600) containing the PEM CA key",
 			set:  text(func(c *Config) *string { return &c.CAKey })},
 		{Key: "plugins.dir", Flag: "plugin-dir", Default: "",
-			Help: "directory of plugins that are files, and of plugins.lock, which pins them; with dev unpinned ones run, too",
+			Help: "directory for external plugins and plugins.lock; with --dev, unpinned plugins also run",
 			set:  text(func(c *Config) *string { return &c.PluginDir })},
 		{Key: "plugins.attach", Flag: "attach", Default: "",
-			Help: "KIND/NAME=SOCKET of a plugin that was started with --attach, such as by a debugger; more after commas; with dev only",
+			Help: "comma-separated KIND/NAME=SOCKET of plugins started with --attach, such as in a debugger; requires --dev",
 			set:  attach},
 		{Key: "plugins.backoff.min", Flag: "plugins-backoff-min", Default: "250ms",
-			Help: "shortest wait before a plugin that ended is started again",
+			Help: "minimum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Min }, 10*time.Millisecond, time.Hour)},
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
-			Help: "longest wait before a plugin that ended is started again",
+			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
 	}, controlPlane()...)
 }
@@ -342,43 +342,43 @@ func (c *Config) check(where func(key string) string) (problems []Problem) {
 		c.Caps = Caps{}
 	}
 	if c.Plaintext && !c.Dev && !loopback(c.HTTPListen) {
-		add("http.listen", "is %q: with grpc.plaintext the host has no certificate, so it has to be a loopback address", short(c.HTTPListen))
+		add("http.listen", "must be a loopback address because the host has no certificate with grpc.plaintext, got %q", short(c.HTTPListen))
 	}
 	if c.Plaintext && c.IdentityDir != "" {
-		add("grpc.plaintext", "is set, and so is identity.dir: either callers have identities or they have none")
+		add("grpc.plaintext", "cannot be combined with identity.dir")
 	}
 	for key, listen := range map[string]string{"grpc.listen": c.GRPCListen, "http.listen": c.HTTPListen} {
 		if c.Dev && !loopback(listen) {
-			add(key, "is %q: with dev only loopback addresses are allowed, such as 127.0.0.1:7600", short(listen))
+			add(key, "must be a loopback address such as 127.0.0.1:7600 in dev mode, got %q", short(listen))
 		}
 	}
 	if c.GRPCListen == c.HTTPListen && !strings.HasSuffix(c.GRPCListen, ":0") {
-		add("http.listen", "is %q, as grpc.listen is: they need two ports", short(c.HTTPListen))
+		add("http.listen", "%q is also used by grpc.listen; choose a different port", short(c.HTTPListen))
 	}
 	problems = append(problems, c.checkIdentities(where)...)
 	problems = append(problems, c.checkControlPlane(where)...)
 	if c.PluginBackoff.Min > c.PluginBackoff.Max {
-		add("plugins.backoff.min", "is %s, more than plugins.backoff.max, %s", c.PluginBackoff.Min, c.PluginBackoff.Max)
+		add("plugins.backoff.min", "must not exceed plugins.backoff.max (%[2]s), got %[1]s", c.PluginBackoff.Min, c.PluginBackoff.Max)
 	}
 	if len(c.Attach) > 0 && !c.Dev {
-		add("plugins.attach", "is set: nothing is known of what answers at a socket; allowed with dev only")
+		add("plugins.attach", "requires dev mode because attached plugins are not verified")
 	}
 	if c.PluginDir != "" {
 		switch info, err := os.Stat(c.PluginDir); {
 		case err != nil:
-			add("plugins.dir", "is %q: %s; make it, or leave the setting out", short(c.PluginDir), unwrapped(err))
+			add("plugins.dir", "cannot use %q: %s; create the directory or remove the setting", short(c.PluginDir), unwrapped(err))
 		case !info.IsDir():
-			add("plugins.dir", "is %q: it is not a directory", short(c.PluginDir))
+			add("plugins.dir", "%q is not a directory", short(c.PluginDir))
 		}
 	}
 	if c.AttestationKey != "" {
 		if _, err := os.Stat(c.AttestationKey); err != nil {
-			add("audit.key_file", "is %q: %s; name the key that the hosts of this store share, or leave the setting out", short(c.AttestationKey), unwrapped(err))
+			add("audit.key_file", "cannot use %q: %s; specify the key shared by this store's hosts, or remove the setting", short(c.AttestationKey), unwrapped(err))
 		}
 	}
 	problems = append(problems, c.checkStore(where)...)
 	if c.DataDir == "" || strings.ContainsAny(c.DataDir, "\n\x00") {
-		add("data_dir", "is %q: allowed is a path without line breaks", short(c.DataDir))
+		add("data_dir", "must be a path without line breaks, got %q", short(c.DataDir))
 	}
 	return problems
 }
@@ -395,7 +395,7 @@ func (c *Config) checkStore(where func(key string) string) (problems []Problem) 
 	}
 	for _, s := range Settings() {
 		if strings.HasPrefix(s.Key, "store.redis.") && where(s.Key) != "default" {
-			problems = append(problems, Problem{Where: where(s.Key), Key: s.Key, Text: "is set, but store is embedded: name the server there"})
+			problems = append(problems, Problem{Where: where(s.Key), Key: s.Key, Text: "is set, but store is embedded; set store to a Redis URL"})
 		}
 	}
 	return problems
@@ -408,19 +408,19 @@ func (c *Config) checkIdentities(where func(key string) string) (problems []Prob
 	}
 	if c.Identities {
 		if !c.BootstrapPublic && !loopback(c.BootstrapListen) {
-			add("bootstrap.listen", "is %q: only loopback addresses are allowed, such as 127.0.0.1:7601, because it is plaintext; bootstrap.reach says otherwise in words", short(c.BootstrapListen))
+			add("bootstrap.listen", "must be a loopback address such as 127.0.0.1:7601 because it is plaintext, got %q; override with bootstrap.reach", short(c.BootstrapListen))
 		}
 		for key, other := range map[string]string{"grpc.listen": c.GRPCListen, "http.listen": c.HTTPListen} {
 			if c.BootstrapListen == other && !strings.HasSuffix(other, ":0") {
-				add("bootstrap.listen", "is %q, as %s is: they need two ports", short(c.BootstrapListen), key)
+				add("bootstrap.listen", "%q is also used by %s; choose a different port", short(c.BootstrapListen), key)
 			}
 		}
 	}
 	if c.SVIDTTL < c.SVIDMinTTL {
-		add("identity.ttl", "is %s, less than identity.minTTL, %s", c.SVIDTTL, c.SVIDMinTTL)
+		add("identity.ttl", "must be at least identity.minTTL (%[2]s), got %[1]s", c.SVIDTTL, c.SVIDMinTTL)
 	}
 	if (c.CACert == "") != (c.CAKey == "") {
-		add("identity.ca_cert", "and identity.ca_key belong together: set both or neither")
+		add("identity.ca_cert", "must be set together with identity.ca_key")
 	}
 	return problems
 }

@@ -61,7 +61,7 @@ func controlPlane() []Setting {
 		return func(c *Config, v string) error {
 			n, err := strconv.Atoi(v)
 			if err != nil || n < least || n > most {
-				return fmt.Errorf("is %q: allowed are %d to %d", short(v), least, most)
+				return fmt.Errorf("must be between %[2]d and %[3]d, got %[1]q", short(v), least, most)
 			}
 			*at(&c.ControlPlane) = n
 			return nil
@@ -75,46 +75,46 @@ func controlPlane() []Setting {
 	}
 	return []Setting{
 		{Key: "controlPlane.tls.mode", Flag: "tls-mode", Default: "mtls",
-			Help: "mtls; or disabled: no TLS and no identities, with grpc.listen and http.listen on loopback alone",
+			Help: "mtls, or disabled (no TLS or authentication; grpc.listen and http.listen must be on loopback)",
 			set: func(c *Config, v string) error {
 				if v != "mtls" && v != "disabled" {
-					return fmt.Errorf("is %q: allowed are mtls and disabled", short(v))
+					return fmt.Errorf("must be mtls or disabled, got %q", short(v))
 				}
 				c.ControlPlane.TLSDisabled = v == "disabled"
 				return nil
 			}},
 		{Key: "controlPlane.tls.cert", Flag: "tls-cert", Default: "",
-			Help: "certificate of this host in PEM, in place of identity.dir; with it tls.key and tls.ca",
+			Help: "the host's PEM certificate, as an alternative to identity.dir; requires tls.key and tls.ca",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSCert })},
 		{Key: "controlPlane.tls.key", Flag: "tls-key", Default: "",
-			Help: "file of mode 0600 with its key, in PEM",
+			Help: "file (mode 0600) containing the host's PEM private key",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSKey })},
 		{Key: "controlPlane.tls.ca", Flag: "tls-ca", Default: "",
-			Help: "authorities of the trust domain, in PEM, that callers are verified with",
+			Help: "PEM CA bundle for verifying callers",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSCA })},
 		{Key: "controlPlane.maxMessageBytes", Flag: "max-message-bytes", Default: "4194304",
-			Help: "bytes of one message received, 65536 to 4194304; some calls take less",
+			Help: "maximum size of a received message in bytes, 65536 to 4194304; some methods have lower limits",
 			set:  whole(func(c *ControlPlane) *int { return &c.MaxMessageBytes }, leastMessage, mostMessage)},
 		{Key: "controlPlane.maxConcurrentStreams", Flag: "max-concurrent-streams", Default: "250",
-			Help: "calls at once on one connection, 8 to 100000; the client lets more wait",
+			Help: "maximum concurrent calls per connection, 8 to 100000; clients queue the rest",
 			set:  whole(func(c *ControlPlane) *int { return &c.MaxConcurrentStreams }, 8, 100_000)},
 		{Key: "controlPlane.maxStreamDuration", Flag: "max-stream-duration", Default: "24h",
-			Help: "how long a stream of a worker or checker lasts, 1s to 720h: it ends UNAVAILABLE, and the next one is opened, maybe on another host",
+			Help: "maximum age of a worker or checker stream, 1s to 720h; it then closes with UNAVAILABLE and the client reconnects",
 			set:  lasting(func(c *ControlPlane) *time.Duration { return &c.MaxStreamDuration }, time.Second, 720*time.Hour)},
 		{Key: "controlPlane.maxCheckClaim", Flag: "max-check-claim", Default: strconv.Itoa(limits.CheckWindow),
-			Help: "tasks that a checker is given at once, 1 to 256, whatever it asks for",
+			Help: "maximum tasks assigned to a checker at a time, 1 to 256",
 			set:  whole(func(c *ControlPlane) *int { return &c.MaxCheckClaim }, 1, limits.CheckWindow)},
 		{Key: "controlPlane.maxRuntimeCounters", Flag: "max-runtime-counters", Default: strconv.Itoa(limits.RuntimeCounters),
-			Help: "proxies that a worker owns at most, 1 to 4096; the same on all hosts",
+			Help: "maximum proxies assigned to a worker, 1 to 4096; must be the same on all hosts",
 			set:  whole(func(c *ControlPlane) *int { return &c.MaxRuntimeCounters }, 1, limits.RuntimeCounters)},
 		{Key: "controlPlane.keepalive.time", Flag: "keepalive-time", Default: "20s",
-			Help: "after which silence the host asks whether a peer is still there",
+			Help: "idle time before a keepalive ping",
 			set:  lasting(func(c *ControlPlane) *time.Duration { return &c.KeepaliveTime }, time.Second, time.Hour)},
 		{Key: "controlPlane.keepalive.timeout", Flag: "keepalive-timeout", Default: "10s",
-			Help: "how long the peer has to answer",
+			Help: "timeout for a keepalive ping",
 			set:  lasting(func(c *ControlPlane) *time.Duration { return &c.KeepaliveTimeout }, 100*time.Millisecond, time.Hour)},
 		{Key: "controlPlane.keepalive.minTime", Flag: "keepalive-min-time", Default: "10s",
-			Help: "a peer that asks more often than this whether the host is there is hung up on",
+			Help: "minimum interval between client pings; clients that ping more often are disconnected",
 			set:  lasting(func(c *ControlPlane) *time.Duration { return &c.KeepaliveMinTime }, 100*time.Millisecond, 15*time.Second)}, // clients here ask every 20 s
 	}
 }
@@ -126,7 +126,7 @@ func (c *Config) checkControlPlane(where func(key string) string) (problems []Pr
 	}
 	p := c.ControlPlane
 	if p.TLSDisabled && !c.Dev && !loopback(c.GRPCListen) {
-		add("controlPlane.tls.mode", "is disabled, and grpc.listen is %q: allowed is a loopback address, such as 127.0.0.1:7600; grpc.plaintext allows others in words", short(c.GRPCListen))
+		add("controlPlane.tls.mode", "is disabled, so grpc.listen must be a loopback address such as 127.0.0.1:7600, got %q; override with grpc.plaintext", short(c.GRPCListen))
 	}
 	set := 0
 	for _, name := range []string{p.TLSCert, p.TLSKey, p.TLSCA} {
@@ -137,11 +137,11 @@ func (c *Config) checkControlPlane(where func(key string) string) (problems []Pr
 	switch {
 	case set == 0:
 	case set < 3:
-		add("controlPlane.tls.cert", "and controlPlane.tls.key and controlPlane.tls.ca belong together: set all of them or none")
+		add("controlPlane.tls.cert", "must be set together with controlPlane.tls.key and controlPlane.tls.ca")
 	case c.IdentityDir != "":
-		add("controlPlane.tls.cert", "is set, and so is identity.dir: this host has one identity, so leave one of them out")
+		add("controlPlane.tls.cert", "cannot be combined with identity.dir; remove one of them")
 	case c.Plaintext && !c.Dev:
-		add("controlPlane.tls.cert", "is set, but nobody has an identity with controlPlane.tls.mode disabled or grpc.plaintext: leave one of them out")
+		add("controlPlane.tls.cert", "cannot be combined with controlPlane.tls.mode disabled or grpc.plaintext; remove one of them")
 	}
 	return problems
 }

@@ -91,7 +91,7 @@ func (l *loader) environ(environ []string) {
 		if s, ok := known[name]; ok {
 			l.set(s, name, value)
 		} else if strings.HasPrefix(name, "DONA_") && !slices.Contains(elsewhere, name) {
-			l.add(name, "", "is not a setting: known are %s", strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+			l.add(name, "", "is not a setting (allowed: %s)", strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		}
 	}
 }
@@ -107,12 +107,12 @@ func (l *loader) file(name string) {
 	decoder := yaml.NewDecoder(strings.NewReader(string(data)))
 	if err := decoder.Decode(&doc); err != nil {
 		if !errors.Is(err, io.EOF) { // an empty file says nothing, which is allowed
-			l.add(name, "", "is not YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
+			l.add(name, "", "is not valid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 		}
 		return
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		l.add(name, "", "has more than one document: allowed is one")
+		l.add(name, "", "must contain only one YAML document")
 		return
 	}
 	settings := map[string]Setting{}
@@ -127,7 +127,7 @@ func (l *loader) at(n *yaml.Node) string { return fmt.Sprintf("%s:%d:%d", l.name
 // mapping walks a mapping below prefix, which ends with a dot or is empty.
 func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Setting, depth int) {
 	if n.Kind != yaml.MappingNode || depth > maxDepth {
-		l.add(l.at(n), strings.TrimSuffix(prefix, "."), "is not a mapping of keys to values")
+		l.add(l.at(n), strings.TrimSuffix(prefix, "."), "must be a mapping of keys to values")
 		return
 	}
 	seen := map[string]bool{}
@@ -139,16 +139,16 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 		}
 		switch {
 		case keyNode.Kind != yaml.ScalarNode || value.Kind == yaml.AliasNode || keyNode.Anchor != "" || value.Anchor != "":
-			l.add(l.at(keyNode), short(key), "uses an anchor, an alias or a key that is no word: not allowed")
+			l.add(l.at(keyNode), short(key), "must not use anchors, aliases or non-scalar keys")
 			continue
 		case seen[key]:
-			l.add(l.at(keyNode), short(key), "is there a second time")
+			l.add(l.at(keyNode), short(key), "is specified twice")
 			continue
 		}
 		seen[key] = true
 		if others[key] {
 			if value.Kind != yaml.MappingNode {
-				l.add(l.at(value), key, "is not a mapping of keys to values")
+				l.add(l.at(value), key, "must be a mapping of keys to values")
 			}
 			continue
 		}
@@ -158,12 +158,12 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 				continue
 			}
 			if value.Kind != yaml.ScalarNode {
-				l.add(l.at(value), key, "is not a single value")
+				l.add(l.at(value), key, "must be a single value")
 				continue
 			}
 			written := prefix + keyNode.Value
 			if before := l.from[key]; before != "" { // by its other name: what is not in the file comes later
-				l.add(l.at(value), written, "is one setting with %s, which is set at %s: leave one of them out", other(key, written), before)
+				l.add(l.at(value), written, "is an alias of %s, which is set at %s; remove one of them", other(key, written), before)
 				continue
 			}
 			l.setAs(s, written, l.at(value), value.Value)
@@ -177,7 +177,7 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 			l.mapping(value, key+".", settings, depth+1)
 			continue
 		}
-		l.add(l.at(keyNode), short(key), "is not a setting: allowed here are %s", strings.Join(under(settings, prefix), ", "))
+		l.add(l.at(keyNode), short(key), "is not a setting; valid keys: %s", strings.Join(under(settings, prefix), ", "))
 	}
 }
 
@@ -219,7 +219,7 @@ func under(settings map[string]Setting, prefix string) []string {
 // them.
 func (l *loader) plugins(n *yaml.Node, kind string) {
 	if n.Kind != yaml.MappingNode {
-		l.add(l.at(n), "plugins."+kind, "is not a mapping of plugin names to settings")
+		l.add(l.at(n), "plugins."+kind, "must be a mapping of plugin names to settings")
 		return
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
@@ -227,11 +227,11 @@ func (l *loader) plugins(n *yaml.Node, kind string) {
 		key := "plugins." + kind + "." + short(name.Value)
 		id := kind + "/" + name.Value
 		if _, twice := l.config.Plugins[id]; twice {
-			l.add(l.at(name), key, "is there a second time")
+			l.add(l.at(name), key, "is specified twice")
 			continue
 		}
 		if body.Kind != yaml.MappingNode {
-			l.add(l.at(body), key, "is not a mapping: allowed are "+pluginSettings)
+			l.add(l.at(body), key, "must be a mapping; valid keys: "+pluginSettings)
 			continue
 		}
 		l.config.Plugins[id] = l.plugin(body, key)
@@ -244,7 +244,7 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 		keyNode, value := n.Content[i], n.Content[i+1]
 		key := prefix + "." + short(keyNode.Value)
 		if seen[keyNode.Value] {
-			l.add(l.at(keyNode), key, "is there a second time")
+			l.add(l.at(keyNode), key, "is specified twice")
 			continue
 		}
 		seen[keyNode.Value] = true
@@ -253,7 +253,7 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 			continue
 		}
 		if value.Kind != yaml.ScalarNode {
-			l.add(l.at(value), key, "is not a single value")
+			l.add(l.at(value), key, "must be a single value")
 			continue
 		}
 		v := value.Value
@@ -267,23 +267,23 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 		case "deadline":
 			d, err := time.ParseDuration(v)
 			if err != nil || d < time.Millisecond || d > time.Minute {
-				l.add(l.at(value), key, "is %q: allowed are 1ms to 1m, with a unit", short(v))
+				l.add(l.at(value), key, "must be a duration between 1ms and 1m, got %q", short(v))
 			}
 			p.Deadline = d
 		case "maxConcurrency":
 			c, err := strconv.Atoi(v)
 			if err != nil || c < 1 || c > 1024 {
-				l.add(l.at(value), key, "is %q: allowed are 1 to 1024", short(v))
+				l.add(l.at(value), key, "must be between 1 and 1024, got %q", short(v))
 			}
 			p.MaxConcurrency = c
 		case "maxAddressSpaceMiB":
 			c, err := strconv.Atoi(v)
 			if err != nil || c < 1<<10 || c > 1<<20 {
-				l.add(l.at(value), key, "is %q: allowed are 1024 to 1048576", short(v))
+				l.add(l.at(value), key, "must be between 1024 and 1048576, got %q", short(v))
 			}
 			p.AddressSpace = uint64(max(c, 0)) << 20
 		default:
-			l.add(l.at(keyNode), key, "is not a setting: allowed here are "+pluginSettings)
+			l.add(l.at(keyNode), key, "is not a setting; valid keys: "+pluginSettings)
 		}
 	}
 	return p
@@ -291,14 +291,14 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 
 func (l *loader) truth(n *yaml.Node, key string) bool {
 	if n.Value != "true" && n.Value != "false" {
-		l.add(l.at(n), key, "is %q: allowed are true and false", short(n.Value))
+		l.add(l.at(n), key, "must be true or false, got %q", short(n.Value))
 	}
 	return n.Value == "true"
 }
 
 func (l *loader) env(n *yaml.Node, key string) map[string]string {
 	if n.Kind != yaml.MappingNode {
-		l.add(l.at(n), key, "is not a mapping of names to values")
+		l.add(l.at(n), key, "must be a mapping of names to values")
 		return nil
 	}
 	env := map[string]string{}
@@ -306,7 +306,7 @@ func (l *loader) env(n *yaml.Node, key string) map[string]string {
 		name, value := n.Content[i], n.Content[i+1]
 		if _, twice := env[name.Value]; twice || name.Value == "" || strings.ContainsAny(name.Value, "=\x00") ||
 			value.Kind != yaml.ScalarNode || strings.Contains(value.Value, "\x00") {
-			l.add(l.at(name), key+"."+short(name.Value), "is not allowed: names without = and NUL, each once, with one value")
+			l.add(l.at(name), key+"."+short(name.Value), "must have a unique name without = or NUL, and a single value")
 			continue
 		}
 		env[name.Value] = value.Value

@@ -27,7 +27,7 @@ func setStore(c *Config, v string) error {
 		return nil
 	}
 	if !strings.Contains(v, "://") {
-		return fmt.Errorf("is %q: allowed are embedded and redis://host:port/db with its other forms", short(v))
+		return fmt.Errorf("must be embedded or a Redis URL such as redis://host:port/db, got %q", short(v))
 	}
 	t, err := redis.ParseURL(v)
 	if err != nil {
@@ -48,7 +48,7 @@ func number(at func(*Config) *int, most int) func(*Config, string) error {
 	return func(c *Config, v string) error {
 		n, err := strconv.Atoi(v)
 		if err != nil || n < 0 || n > most {
-			return fmt.Errorf("is %q: allowed are 0 to %d", short(v), most)
+			return fmt.Errorf("must be between 0 and %[2]d, got %[1]q", short(v), most)
 		}
 		*at(c) = n
 		return nil
@@ -66,7 +66,7 @@ func size(v string) (int64, error) {
 	}
 	n, err := strconv.ParseInt(digits, 10, 32)
 	if err != nil || digits == v || n<<shift < 64<<20 || n > 1<<20 {
-		return 0, fmt.Errorf("is %q: allowed are 64MiB and more, with a unit (MiB, GiB)", short(v))
+		return 0, fmt.Errorf("must be at least 64MiB, with a unit (MiB, GiB), got %q", short(v))
 	}
 	return n << shift, nil
 }
@@ -79,7 +79,7 @@ func boolean(at func(*Config) *bool) func(*Config, string) error {
 		case "false", "0":
 			*at(c) = false
 		default:
-			return fmt.Errorf("is %q: allowed are true and false", short(v))
+			return fmt.Errorf("must be true or false, got %q", short(v))
 		}
 		return nil
 	}
@@ -92,7 +92,7 @@ func address(at func(*Config) *string) func(*Config, string) error {
 			_, err = net.LookupPort("tcp", port)
 		}
 		if err != nil || host == "" {
-			return fmt.Errorf("is %q: allowed is host:port, such as 127.0.0.1:7600", short(v))
+			return fmt.Errorf("must be host:port, such as 127.0.0.1:7600, got %q", short(v))
 		}
 		*at(c) = v
 		return nil
@@ -103,7 +103,7 @@ func duration(at func(*Config) *time.Duration, least, most time.Duration) func(*
 	return func(c *Config, v string) error {
 		d, err := time.ParseDuration(v)
 		if err != nil || d < least || d > most {
-			return fmt.Errorf("is %q: allowed are %s to %s, with a unit (ms, s, m, h)", short(v), least, most)
+			return fmt.Errorf("must be between %[2]s and %[3]s, with a unit (ms, s, m, h), got %[1]q", short(v), least, most)
 		}
 		*at(c) = d
 		return nil

@@ -79,7 +79,7 @@ func (i *Issuer) found(ctx context.Context) error {
 		if !i.o.Dev {
 			return err
 		}
-		i.o.Logger.Warn("this host issues no identities", "error", err)
+		i.o.Logger.Warn("this host does not issue identities", "error", err)
 		v.signer = nil
 	}
 	i.now.Store(v)
@@ -89,10 +89,10 @@ func (i *Issuer) found(ctx context.Context) error {
 // judge refuses a host whose authorities are others than the store's.
 func (i *Issuer) judge(have *statev1.Authorities, v *view) error {
 	if g := i.o.Given; g != nil && !slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == g.KeyID }) {
-		return fmt.Errorf("%w: identity.ca_cert has the authority %s, and the hosts of this store have %s: give all of them the same", store.ErrRefused, g.KeyID, v.activeID)
+		return fmt.Errorf("%w: identity.ca_cert contains CA %s, but this store's hosts use %s; configure the same CA on all hosts", store.ErrRefused, g.KeyID, v.activeID)
 	}
 	if v.signer == nil {
-		return fmt.Errorf("%w: the authority of this store's hosts is %s, and its key is not here: copy %s from the data directory of a host that has it, or name its files with identity.ca_cert and identity.ca_key; when it is lost, dona-host operator --new-authority makes another one",
+		return fmt.Errorf("%w: the key of this store's CA %s is missing; copy %s from another host's data directory, or set identity.ca_cert and identity.ca_key; if the key is lost, run dona-host operator --new-authority",
 			store.ErrRefused, v.activeID, i.keys.file(v.activeID))
 	}
 	return nil
@@ -106,7 +106,7 @@ func (i *Issuer) begin(ctx context.Context, mine map[string]*CA) (*statev1.Autho
 	case len(mine) == 1:
 		ca = slices.Collect(maps.Values(mine))[0]
 	case len(mine) > 1:
-		return nil, 0, fmt.Errorf("%w: %s has %d authorities, and the store does not say which signs: move all but that one away", store.ErrRefused, i.keys.path, len(mine))
+		return nil, 0, fmt.Errorf("%w: %s contains %d CAs and the store does not record which is active; move the inactive ones elsewhere", store.ErrRefused, i.keys.path, len(mine))
 	default:
 		var err error
 		if ca, err = NewCA(i.o.TrustDomain, i.o.Wall()); err != nil {
@@ -115,7 +115,7 @@ func (i *Issuer) begin(ctx context.Context, mine map[string]*CA) (*statev1.Autho
 		if err := i.keys.save(ca); err != nil {
 			return nil, 0, err
 		}
-		i.o.Logger.Info("made the authority of the trust domain", "key_id", ca.KeyID, "file", i.keys.file(ca.KeyID))
+		i.o.Logger.Info("generated the trust domain's CA", "key_id", ca.KeyID, "file", i.keys.file(ca.KeyID))
 	}
 	mine[ca.KeyID] = ca
 	err := i.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
@@ -140,7 +140,7 @@ func (i *Issuer) replace(ctx context.Context, have *statev1.Authorities, mine ma
 	ca := i.o.Given
 	switch {
 	case ca != nil && slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == ca.KeyID }):
-		return nil, 0, fmt.Errorf("%w: identity.ca_cert has the authority %s, which the hosts of this store have already: name another, or none to have a new one made", store.ErrRefused, ca.KeyID)
+		return nil, 0, fmt.Errorf("%w: identity.ca_cert contains CA %s, which this store's hosts already use; specify another CA, or unset it to generate one", store.ErrRefused, ca.KeyID)
 	case ca == nil:
 		var err error
 		if ca, err = NewCA(i.o.TrustDomain, i.o.Wall()); err != nil {
@@ -201,7 +201,7 @@ func (i *Issuer) viewOf(have *statev1.Authorities, version uint64, mine map[stri
 	for _, a := range have.GetAll() {
 		cert, err := parseAuthority(i.o.TrustDomain, a.GetCertificate())
 		if err != nil {
-			return nil, fmt.Errorf("%w: the authority %s of the store %w", store.ErrRefused, a.GetKeyId(), err)
+			return nil, fmt.Errorf("%w: the stored CA %s %w", store.ErrRefused, a.GetKeyId(), err)
 		}
 		v.bundle = append(v.bundle, cert)
 		v.pem = append(v.pem, certPEM(cert.Raw)...)
@@ -219,7 +219,7 @@ func (i *Issuer) lookForKeys() {
 	defer i.refreshing.Unlock()
 	here, err := i.keys.load()
 	if err != nil {
-		i.o.Logger.Warn("cannot look for keys of authorities", "error", err)
+		i.o.Logger.Warn("cannot list CA keys", "error", err)
 		return
 	}
 	v := *i.now.Load()
@@ -253,14 +253,14 @@ func (i *Issuer) refresh(ctx context.Context) error {
 		}
 		delete(mine, id)
 		if err := i.keys.remove(id); err != nil {
-			i.o.Logger.Warn("cannot remove the file of an authority that is no more; remove it", "file", i.keys.file(id), "error", err)
+			i.o.Logger.Warn("cannot delete the key file of a removed CA; delete it manually", "file", i.keys.file(id), "error", err)
 		}
 	}
 	if v.signer == nil {
-		i.o.Logger.Warn("this host issues no identities: it has not the key of the active authority; copy it from another host and restart", "file", i.keys.file(v.activeID))
+		i.o.Logger.Warn("cannot issue identities: the active CA's key is missing; copy it from another host and restart", "file", i.keys.file(v.activeID))
 	}
 	i.now.Store(v)
-	i.o.Logger.Info("authorities changed", "active", v.activeID, "in_bundle", len(v.bundle))
+	i.o.Logger.Info("CAs changed", "active", v.activeID, "in_bundle", len(v.bundle))
 	return nil
 }
 
@@ -269,7 +269,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 	for range i.o.Store.Watch(ctx, authoritiesKey) {
 		i.complete()
 		if err := i.refresh(ctx); err != nil && ctx.Err() == nil {
-			i.o.Logger.Warn("cannot read the authorities", "error", err)
+			i.o.Logger.Warn("cannot read the CAs", "error", err)
 		}
 	}
 	return nil
@@ -350,7 +350,7 @@ func (i *Issuer) Prepare(ctx context.Context, actor string) (Authorities, error)
 }
 
 func alreadyPrepared(keyID string) error {
-	return refusal.New(refusal.Precondition, "the authority %s is prepared: activate it, or drop it", keyID)
+	return refusal.New(refusal.Precondition, "CA %s is already prepared; activate or drop it", keyID)
 }
 
 // Activate has the prepared authority sign from now on. What the one before has signed
@@ -359,13 +359,13 @@ func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error
 	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
 		next, was := in(have, prepared), in(have, active)
 		if next == nil {
-			return refusal.New(refusal.Precondition, "no authority is prepared: prepare one, and wait until workloads have renewed their SVIDs and know it")
+			return refusal.New(refusal.Precondition, "no CA is prepared; prepare one and wait until workloads have renewed their SVIDs")
 		}
 		if o := in(have, old); o != nil {
-			return refusal.New(refusal.Precondition, "the authority %s is still there as the old one: retire it first", o.GetKeyId())
+			return refusal.New(refusal.Precondition, "the old CA %s is still in the bundle; retire it first", o.GetKeyId())
 		}
 		if i.now.Load().mine[next.GetKeyId()] == nil {
-			return refusal.New(refusal.Precondition, "this host has not the key of the authority %s: activate it at the host where it was prepared, or copy its file from there; when it is lost, drop this one and prepare another", next.GetKeyId())
+			return refusal.New(refusal.Precondition, "this host does not have the key of CA %s; activate it on the host that prepared it, or copy the key file from there; if the key is lost, drop this CA and prepare another", next.GetKeyId())
 		}
 		if i.o.Lacks != nil {
 			hosts, err := i.o.Lacks(tx, next.GetKeyId())
@@ -373,7 +373,7 @@ func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error
 				return err
 			}
 			if len(hosts) > 0 {
-				return refusal.New(refusal.Precondition, "hosts that have not the key of the authority %s: %s; copy %s into their data directories first",
+				return refusal.New(refusal.Precondition, "hosts missing the key of CA %s: %s; copy %s into their data directories first",
 					next.GetKeyId(), strings.Join(hosts[:min(len(hosts), 8)], ", "), "ca/"+strings.TrimPrefix(next.GetKeyId(), "sha256:")+".pem")
 			}
 		}
@@ -390,7 +390,7 @@ func (i *Issuer) Drop(ctx context.Context, actor string) (Authorities, error) {
 	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
 		gone := in(have, prepared)
 		if gone == nil {
-			return refusal.New(refusal.Precondition, "no authority is prepared: nothing to drop")
+			return refusal.New(refusal.Precondition, "no CA is prepared: nothing to drop")
 		}
 		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
 		return i.save(tx, actor, "drop", gone.GetKeyId(), have)
@@ -403,14 +403,14 @@ func (i *Issuer) Retire(ctx context.Context, actor string) (Authorities, error) 
 	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
 		gone := in(have, old)
 		if gone == nil {
-			return refusal.New(refusal.Precondition, "there is no old authority: nothing to retire")
+			return refusal.New(refusal.Precondition, "there is no old CA: nothing to retire")
 		}
 		var last statev1.LastLeaf
 		if _, err := store.Load(tx, lastLeafKey(gone.GetKeyId()), &last); err != nil {
 			return err
 		}
 		if until := time.UnixMilli(last.GetExpiresMs()); tx.Now().Before(until) {
-			return refusal.New(refusal.Precondition, "the authority %s has signed SVIDs that are valid until %s: retire it after that", gone.GetKeyId(), until.UTC().Format(time.RFC3339))
+			return refusal.New(refusal.Precondition, "CA %s signed SVIDs that are valid until %s; retire it after that", gone.GetKeyId(), until.UTC().Format(time.RFC3339))
 		}
 		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
 		if err := tx.Delete(lastLeafKey(gone.GetKeyId())); err != nil {

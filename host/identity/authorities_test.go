@@ -122,7 +122,7 @@ func TestOtherAuthority(t *testing.T) {
 
 	moved.Dev = true
 	i := open(t, moved)
-	if a := i.Alarms(); len(a) != 1 || !strings.Contains(a[0], "the key of the authority") {
+	if a := i.Alarms(); len(a) != 1 || !strings.Contains(a[0], "the key of CA") {
 		t.Errorf("the alarms are %q", a)
 	}
 	_, err = i.Renew(t.Context(), alice, identity.Request{CSR: plain(t)})

@@ -104,13 +104,13 @@ func onlyBlock(text []byte, types ...string) (found *pem.Block, err error) {
 				continue
 			}
 			if found != nil {
-				return nil, fmt.Errorf("has two blocks %s: allowed is one", t)
+				return nil, fmt.Errorf("has more than one %s block", t)
 			}
 			found = block
 		}
 	}
 	if found == nil {
-		return nil, fmt.Errorf("has no block %s in PEM", types[0])
+		return nil, fmt.Errorf("has no %s PEM block", types[0])
 	}
 	return found, nil
 }
@@ -120,7 +120,7 @@ func parseKey(block *pem.Block) (crypto.Signer, error) {
 	var err error
 	switch {
 	case block.Headers["Proc-Type"] != "":
-		return nil, errors.New("has a private key that is encrypted: allowed is one in clear, in a file for its owner only")
+		return nil, errors.New("has an encrypted private key; use an unencrypted key in a file accessible only to its owner")
 	case block.Type == "EC PRIVATE KEY":
 		key, err = x509.ParseECPrivateKey(block.Bytes)
 	case block.Type == "RSA PRIVATE KEY":
@@ -130,7 +130,7 @@ func parseKey(block *pem.Block) (crypto.Signer, error) {
 	}
 	signer, ok := key.(crypto.Signer)
 	if err != nil || !ok {
-		return nil, errors.New("has a private key that does not parse")
+		return nil, errors.New("has a malformed private key")
 	}
 	return signer, nil
 }
@@ -143,7 +143,7 @@ func caOf(trustDomain string, der []byte, key crypto.Signer) (*CA, error) {
 	}
 	pub, ok := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
 	if !ok || !pub.Equal(key.Public()) {
-		return nil, errors.New("has a private key that is not the certificate's")
+		return nil, errors.New("has a private key that does not match the certificate")
 	}
 	return &CA{Certificate: cert, KeyID: keyID(cert), key: key}, nil
 }
@@ -152,18 +152,18 @@ func caOf(trustDomain string, der []byte, key crypto.Signer) (*CA, error) {
 func parseAuthority(trustDomain string, der []byte) (*x509.Certificate, error) {
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, errors.New("has a certificate that does not parse")
+		return nil, errors.New("has a malformed certificate")
 	}
 	want := scheme + trustDomain
 	switch {
 	case !cert.BasicConstraintsValid || !cert.IsCA || cert.KeyUsage&x509.KeyUsageCertSign == 0:
-		return nil, errors.New("has a certificate that is no authority's: it needs CA true and the key usage certificate sign")
+		return nil, errors.New("has a non-CA certificate; CA:TRUE and the keyCertSign key usage are required")
 	case len(cert.URIs) != 1 || cert.URIs[0].String() != want:
-		return nil, fmt.Errorf("has a certificate of another trust domain: its one URI has to be %s", want)
+		return nil, fmt.Errorf("has a certificate for another trust domain; its only URI SAN must be %s", want)
 	case len(cert.SubjectKeyId) == 0:
 		return nil, errors.New("has a certificate without a subject key id")
 	case !bytes.Equal(cert.RawIssuer, cert.RawSubject) || cert.CheckSignatureFrom(cert) != nil:
-		return nil, errors.New("has a certificate that is not signed by itself: an authority above it is not taken")
+		return nil, errors.New("has a certificate that is not self-signed; intermediate CAs are not supported")
 	}
 	if err := checkKey(cert.PublicKey); err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (ca *CA) Sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.D
 		end = last
 	}
 	if end.Sub(now) < least {
-		return nil, refusal.New(refusal.Precondition, "the authority ends at %s, and less than %s would be left of an SVID: put another in its place, with \"dona svid ca prepare\" and \"activate\", or while the host does not run with dona-host operator --new-authority",
+		return nil, refusal.New(refusal.Precondition, "the CA expires at %s, so the SVID would be valid for less than %s; rotate the CA with \"dona svid ca prepare\" and \"activate\", or stop the host and run dona-host operator --new-authority",
 			ca.Certificate.NotAfter.UTC().Format(time.RFC3339), least)
 	}
 	serial, err := newSerial()

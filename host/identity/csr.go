@@ -36,27 +36,27 @@ type CSR struct {
 // kind that is allowed. The error continues the field's name.
 func ParseCSR(text []byte) (*CSR, error) {
 	if len(text) > MaxCSRLen {
-		return nil, fmt.Errorf("has %d bytes: allowed are at most %d", len(text), MaxCSRLen)
+		return nil, fmt.Errorf("is too large: %d bytes, maximum %d", len(text), MaxCSRLen)
 	}
 	const head = "-----BEGIN CERTIFICATE REQUEST-----"
 	trimmed := bytes.TrimSpace(text)
 	block, rest := pem.Decode(trimmed)
 	if !bytes.HasPrefix(trimmed, []byte(head)) || block == nil || block.Type != "CERTIFICATE REQUEST" {
-		return nil, errors.New("is no PKCS#10 request in PEM: allowed is one block CERTIFICATE REQUEST")
+		return nil, errors.New("must be a PKCS#10 request in a single CERTIFICATE REQUEST PEM block")
 	}
 	if len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("has something after its first PEM block: allowed is one block CERTIFICATE REQUEST")
+		return nil, errors.New("has data after its first PEM block; expected a single CERTIFICATE REQUEST block")
 	}
 	req, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
-		return nil, errors.New("does not parse as a PKCS#10 request: make it with a current tool")
+		return nil, errors.New("is not a valid PKCS#10 request; regenerate it with an up-to-date tool")
 	}
 	if err := checkKey(req.PublicKey); err != nil {
 		return nil, err
 	}
 	switch req.SignatureAlgorithm {
 	case x509.SHA1WithRSA, x509.ECDSAWithSHA1, x509.MD5WithRSA, x509.UnknownSignatureAlgorithm:
-		return nil, errors.New("is signed in a way that is too weak or not known: sign it with SHA-256 or better")
+		return nil, errors.New("uses a weak or unknown signature algorithm; use SHA-256 or stronger")
 	}
 	if err := req.CheckSignature(); err != nil {
 		return nil, errors.New("is not signed by its own key")
@@ -78,7 +78,7 @@ func checkKey(key crypto.PublicKey) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("has a key that is not allowed: allowed are P-256, P-384, Ed25519 and RSA of %d to %d bits", minRSA, maxRSA)
+	return fmt.Errorf("has an unsupported key; use P-256, P-384, Ed25519 or RSA with %d to %d bits", minRSA, maxRSA)
 }
 
 var (

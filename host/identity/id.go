@@ -48,12 +48,12 @@ func (id ID) Path() string {
 // what held it.
 func ParseID(text string) (ID, error) {
 	if len(text) > MaxIDLen {
-		return ID{}, fmt.Errorf("has %d bytes: allowed are at most %d", len(text), MaxIDLen)
+		return ID{}, fmt.Errorf("is too large: %d bytes, maximum %d", len(text), MaxIDLen)
 	}
 	rest, ok := strings.CutPrefix(text, scheme)
 	domain, path, both := strings.Cut(rest, "/")
 	if !ok || !both || !validDomain(domain) {
-		return ID{}, fmt.Errorf("is %s: allowed is %s<trust domain>/<path>, the trust domain of a-z, 0-9 and ._-", limits.QuoteOrEmpty(text), scheme)
+		return ID{}, fmt.Errorf("must be %[2]s<trust domain>/<path>, with only a-z, 0-9 and ._- in the trust domain, got %[1]s", limits.QuoteOrEmpty(text), scheme)
 	}
 	return parsePath(domain, path)
 }
@@ -62,7 +62,7 @@ func ParseID(text string) (ID, error) {
 // "<environment>/worker/<id>" and so on. The error continues the field's name.
 func ParsePath(trustDomain, path string) (ID, error) {
 	if len(scheme)+len(trustDomain)+1+len(path) > MaxIDLen {
-		return ID{}, fmt.Errorf("has %d bytes: allowed are at most %d with the trust domain before it", len(path), MaxIDLen)
+		return ID{}, fmt.Errorf("is too long: %d bytes, maximum %d including the trust domain", len(path), MaxIDLen)
 	}
 	return parsePath(trustDomain, path)
 }
@@ -80,16 +80,16 @@ func parsePath(domain, path string) (ID, error) {
 		known = id.Kind == Worker || id.Kind == Checker
 	}
 	if !known {
-		return ID{}, fmt.Errorf("is %s: allowed are svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name> and host/<id>", limits.QuoteOrEmpty(path))
+		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
 	}
 	for _, part := range parts {
 		if !validSegment(part) {
-			return ID{}, fmt.Errorf("has the part %s: allowed are A-Z, a-z, 0-9 and ._-, but not . or .. alone", limits.QuoteOrEmpty(part))
+			return ID{}, fmt.Errorf("has the invalid segment %s: segments may contain only A-Z, a-z, 0-9 and ._- and must not be . or ..", limits.QuoteOrEmpty(part))
 		}
 	}
 	if id.Kind == Service {
 		if err := limits.Service(id.Name); err != nil {
-			return ID{}, fmt.Errorf("names a service that %w", err)
+			return ID{}, fmt.Errorf("has an invalid service name: %w", err)
 		}
 	}
 	return id, nil

@@ -68,7 +68,7 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	}
 	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain}}
 	i.issued = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "dona_svids_issued_total", Help: "SVIDs issued, by what for: token, renewal.",
+		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal.",
 	}, []string{"via"})
 	for _, via := range []string{"token", "renewal"} {
 		i.issued.WithLabelValues(via)
@@ -98,10 +98,10 @@ const soonEnds = 30 * 24 * time.Hour
 func (i *Issuer) Alarms() []string {
 	v := i.now.Load()
 	if v.signer == nil {
-		return []string{fmt.Sprintf("no identities are issued here: the key of the authority %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
+		return []string{fmt.Sprintf("cannot issue identities: the key of CA %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
 	}
 	if end := v.signer.Certificate.NotAfter; i.o.Wall().After(end.Add(-soonEnds)) {
-		return []string{fmt.Sprintf("the authority %s ends at %s, and all SVIDs before it: put another in its place, with dona svid ca", v.activeID, end.UTC().Format(time.RFC3339))}
+		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; rotate it with dona svid ca", v.activeID, end.UTC().Format(time.RFC3339))}
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, erro
 			return nil, err
 		}
 		if id != caller {
-			return nil, refusal.New(refusal.Denied, "an SVID is renewed for its own identity only: another one needs a token, at the bootstrap listener")
+			return nil, refusal.New(refusal.Denied, "an SVID can be renewed only for the same identity; for another identity, use a token at the bootstrap listener")
 		}
 	}
 	csr, key, err := i.key(req.CSR)
@@ -193,9 +193,9 @@ func nothingSpent(store.Tx) (string, error) { return "", nil }
 func (i *Issuer) named(service, path string) (ID, error) {
 	switch {
 	case service == "" && path == "":
-		return ID{}, refusal.Field("service", "is empty, and so is path: name one identity")
+		return ID{}, refusal.Field("service", "or path is required")
 	case service != "" && path != "":
-		return ID{}, refusal.Field("path", "is set, and so is service: name one identity")
+		return ID{}, refusal.Field("path", "and service are mutually exclusive")
 	case service != "":
 		if err := refusal.Check("service", limits.Service(service)); err != nil {
 			return ID{}, err
@@ -207,7 +207,7 @@ func (i *Issuer) named(service, path string) (ID, error) {
 		return ID{}, err
 	}
 	if id.Kind == Service {
-		return ID{}, refusal.Field("path", "is a service's: name it with service")
+		return ID{}, refusal.Field("path", "refers to a service; use the service field instead")
 	}
 	return id, nil
 }
@@ -223,7 +223,7 @@ func (i *Issuer) key(csr []byte) (*CSR, []byte, error) {
 		return c, nil, nil
 	}
 	if !i.o.HostKeys {
-		return nil, nil, refusal.Field("csr_pem", "is empty: send a PKCS#10 request, so that the key never leaves its workload; this host makes none (identity.host_keys)")
+		return nil, nil, refusal.Field("csr_pem", "is required: send a PKCS#10 request; key generation on the host is disabled (identity.host_keys)")
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -238,7 +238,7 @@ func (i *Issuer) key(csr []byte) (*CSR, []byte, error) {
 
 // errOvertaken ends a transaction whose SVID was signed by an authority that is not the
 // active one any more.
-var errOvertaken = errors.New("identity: another authority is active")
+var errOvertaken = errors.New("identity: the active CA changed")
 
 // issue signs, and hands out what it has signed only once its audit entry is written as d
 // says. allow says, in its transaction, whether it may be, and which of what it is issued for.
@@ -246,7 +246,7 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, via string, id I
 	for try := 0; ; try++ {
 		v := i.now.Load()
 		if v.signer == nil {
-			return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host has not the key of the authority: ask another host; this one's log says what to do"}
+			return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host does not have the CA key; try another host, and see this host's log"}
 		}
 		leaf, err := v.signer.Sign(id, crypto.PublicKey(csr.Key), i.o.Wall(), i.o.TTL, i.o.MinTTL)
 		if err != nil {
@@ -277,7 +277,7 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, via string, id I
 		})
 		if errors.Is(err, errOvertaken) && try < 3 {
 			if err := i.refresh(ctx); err != nil {
-				return nil, fmt.Errorf("follow the authorities: %w", err)
+				return nil, fmt.Errorf("reload the CAs: %w", err)
 			}
 			continue
 		}

@@ -51,7 +51,7 @@ func (d keyDir) load() (map[string]*CA, error) {
 		}
 		ca, err := ParseCA(d.trustDomain, text, text)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %s %w; put back a copy, or move it away when it is not needed", store.ErrRefused, name, err)
+			return nil, fmt.Errorf("%w: %s %w; restore it from a backup, or move it elsewhere if it is not needed", store.ErrRefused, name, err)
 		}
 		all[ca.KeyID] = ca
 	}
@@ -94,7 +94,7 @@ func LoadCA(trustDomain, certFile, keyFile string) (*CA, error) {
 	}
 	ca, err := ParseCA(trustDomain, certs, keys)
 	if err != nil {
-		return nil, fmt.Errorf("the authority in %s and %s %w", certFile, keyFile, err)
+		return nil, fmt.Errorf("the CA in %s and %s %w", certFile, keyFile, err)
 	}
 	return ca, nil
 }

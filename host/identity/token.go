@@ -55,13 +55,13 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 		ttl = defaultTokenTTL
 	}
 	if ttl < time.Second || ttl > limits.TokenTTL {
-		return nil, refusal.Field("ttl_seconds", "is %d: allowed are 1 to %d", int64(ttl/time.Second), int64(limits.TokenTTL/time.Second))
+		return nil, refusal.Field("ttl_seconds", "must be between 1 and %[2]d, got %[1]d", int64(ttl/time.Second), int64(limits.TokenTTL/time.Second))
 	}
 	if uses == 0 {
 		uses = 1
 	}
 	if uses > limits.TokenUses {
-		return nil, refusal.Field("uses", "is %d: allowed are at most %d", uses, limits.TokenUses)
+		return nil, refusal.Field("uses", "must be at most %[2]d, got %[1]d", uses, limits.TokenUses)
 	}
 	var raw [8]byte
 	if _, err := rand.Read(raw[:]); err != nil {
@@ -81,7 +81,7 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 			return err
 		}
 		if len(there) >= limits.Tokens {
-			return refusal.New(refusal.Exhausted, "there are %d tokens: allowed are at most %d; revoke those that are not needed", len(there), limits.Tokens)
+			return refusal.New(refusal.Exhausted, "too many tokens: %d, maximum %d; revoke unused tokens", len(there), limits.Tokens)
 		}
 		token.Expires = now.Add(ttl).Truncate(time.Millisecond) // as it is kept, and not a moment later
 		if err := store.Save(tx, tokenKey(token.ID), &statev1.Token{
@@ -128,7 +128,7 @@ func removeToken(tx store.Tx, id string) error {
 // valid until it expires. Refusals: Invalid; NotFound.
 func (i *Issuer) RevokeToken(ctx context.Context, actor, id string) error {
 	if b, err := hex.DecodeString(id); err != nil || len(b) != 8 || strings.ToLower(id) != id {
-		return refusal.Field("token_id", "is %s: allowed are 16 hex digits, as they were told with the token", limits.QuoteOrEmpty(id))
+		return refusal.Field("token_id", "must be the 16-digit hex ID shown when the token was created, got %s", limits.QuoteOrEmpty(id))
 	}
 	return i.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		version, err := store.Load(tx, tokenKey(id), &statev1.Token{})
@@ -136,7 +136,7 @@ func (i *Issuer) RevokeToken(ctx context.Context, actor, id string) error {
 			return err
 		}
 		if version == 0 {
-			return refusal.New(refusal.NotFound, "there is no token %s: it is used up, expired or revoked already", id)
+			return refusal.New(refusal.NotFound, "token %s not found; it may be used up, expired or already revoked", id)
 		}
 		if err := removeToken(tx, id); err != nil {
 			return err
@@ -146,7 +146,7 @@ func (i *Issuer) RevokeToken(ctx context.Context, actor, id string) error {
 }
 
 // errToken is the one answer to a token that does not do, whatever the reason.
-var errToken = refusal.New(refusal.Denied, "this token does not grant this identity: it is wrong, used up, expired, revoked or for another one")
+var errToken = refusal.New(refusal.Denied, "this token does not grant this identity: it is invalid, used up, expired, revoked or for another identity")
 
 // spelled takes a token's text apart; the secret of one that is no token matches none.
 func spelled(text string) (id string, secret [sha256.Size]byte) {

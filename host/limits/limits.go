@@ -98,7 +98,7 @@ func Service(s string) error {
 		ok = c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '-'
 	}
 	if !ok {
-		return fmt.Errorf("is %s: allowed are 1 to 63 of a-z, 0-9 and -, beginning and ending with a letter or digit", QuoteOrEmpty(s))
+		return fmt.Errorf("must be 1 to 63 characters from a-z, 0-9 and -, beginning and ending with a letter or digit, got %s", QuoteOrEmpty(s))
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func name(s, also string) error {
 		ok = alnum(c) || c == '.' || c == '_' || c == '-' || strings.IndexByte(also, c) >= 0
 	}
 	if !ok {
-		return fmt.Errorf("is %s: allowed are 1 to 128 of A-Z, a-z, 0-9 and ._%s-, beginning with a letter or digit", QuoteOrEmpty(s), also)
+		return fmt.Errorf("must be 1 to 128 characters from A-Z, a-z, 0-9 and ._%[2]s-, beginning with a letter or digit, got %[1]s", QuoteOrEmpty(s), also)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func Digest(s string) error {
 		ok = c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F'
 	}
 	if !ok {
-		return fmt.Errorf("is %s: allowed is sha256: and 64 hex digits", QuoteOrEmpty(s))
+		return fmt.Errorf("must be sha256: followed by 64 hex digits, got %s", QuoteOrEmpty(s))
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func Digest(s string) error {
 // Label checks one label.
 func Label(key, value string) error {
 	if key == "" || len(key) > LabelKeyLen {
-		return fmt.Errorf("has a key of %d bytes: allowed are 1 to %d", len(key), LabelKeyLen)
+		return fmt.Errorf("keys must be 1 to %[2]d bytes, got %[1]d", len(key), LabelKeyLen)
 	}
 	if err := Text(key, LabelKeyLen); err != nil {
 		return err
@@ -168,10 +168,10 @@ func Label(key, value string) error {
 func Address(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return fmt.Errorf("is %s: allowed is host:port", QuoteOrEmpty(s))
+		return fmt.Errorf("must be host:port, got %s", QuoteOrEmpty(s))
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port[0] == '0' || port[0] == '+' {
-		return fmt.Errorf("has port %s: allowed are 1 to 65535", Quote(port))
+		return fmt.Errorf("port must be between 1 and 65535, got %s", Quote(port))
 	}
 	ok := host != "" && len(host) <= HostLen
 	if ok && net.ParseIP(host) == nil {
@@ -181,7 +181,7 @@ func Address(s string) error {
 		ok = ok && alnum(host[0])
 	}
 	if !ok {
-		return fmt.Errorf("has host %s: allowed are an IP address or a DNS name of at most %d bytes", QuoteOrEmpty(host), HostLen)
+		return fmt.Errorf("must contain an IP address or a DNS name of at most %[2]d bytes, got %[1]s", QuoteOrEmpty(host), HostLen)
 	}
 	return nil
 }
@@ -190,14 +190,14 @@ func Address(s string) error {
 // bytes.
 func Text(s string, max int) error {
 	if len(s) > max {
-		return fmt.Errorf("has %d bytes: allowed are at most %d", len(s), max)
+		return fmt.Errorf("is too long: %d bytes, maximum %d", len(s), max)
 	}
 	if !utf8.ValidString(s) {
 		return fmt.Errorf("is not valid UTF-8")
 	}
 	for _, r := range s {
 		if r < 0x20 || r == 0x7f {
-			return fmt.Errorf("has the control character %U: not allowed", r)
+			return fmt.Errorf("must not contain the control character %U", r)
 		}
 	}
 	return nil

@@ -63,5 +63,5 @@ func takeBlock() error {
 			return nil
 		}
 	}
-	return errors.New("loopback: every block of ports is taken")
+	return errors.New("loopback: all port ranges are in use")
 }

@@ -13,7 +13,7 @@ func TestRefusals(t *testing.T) {
 		kind Kind
 		text string
 	}{
-		{Field("steps[1]", "is %d: allowed are 1 to 100", 0), Invalid, "steps[1] is 0: allowed are 1 to 100"},
+		{Field("steps[1]", "must be between 1 and 100, got %d", 0), Invalid, "steps[1] must be between 1 and 100, got 0"},
 		{New(NotFound, "no service %q", "web"), NotFound, `no service "web"`},
 		{Check("service", errors.New("is empty")), Invalid, "service is empty"},
 		{&Error{Kind: Unavailable, Text: "not now", Cause: cause}, Unavailable, "not now"}, // the cause is not for the caller

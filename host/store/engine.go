@@ -201,7 +201,7 @@ func (e *Engine) lead() {
 		if !completed { // a function has ended this goroutine
 			for _, c := range batch {
 				if !c.finished {
-					c.err = errors.New("store: a transaction's function ended the goroutine of its batch")
+					c.err = errors.New("store: a transaction function terminated its batch's goroutine")
 					c.finish()
 				}
 			}

@@ -9,7 +9,7 @@ import (
 
 // ErrDamaged is what the error of a [Load] wraps whose record does not parse. It
 // says nothing about other records: who looks at many goes on to the next.
-var ErrDamaged = errors.New("store: record damaged")
+var ErrDamaged = errors.New("store: corrupt record")
 
 // damaged is an ErrDamaged whose text says where already.
 type damaged struct{ error }
@@ -33,7 +33,7 @@ func Load(tx ReadTx, key string, msg proto.Message) (version uint64, err error) 
 // [ErrDamaged].
 func Parse(key string, rec Record, msg proto.Message) error {
 	if err := proto.Unmarshal(rec.Value, msg); err != nil {
-		return damaged{fmt.Errorf("store: record %s does not parse as %s: %w", key, msg.ProtoReflect().Descriptor().FullName(), err)}
+		return damaged{fmt.Errorf("store: cannot parse record %s as %s: %w", key, msg.ProtoReflect().Descriptor().FullName(), err)}
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ var (
 	// safety: the data directory is locked by another host, its modes are too
 	// loose, its file is damaged, of another program or of a newer format. The
 	// text names the file, the reason and what to do. Nothing was changed.
-	ErrRefused = errors.New("store: refused")
+	ErrRefused = errors.New("store: safety check failed")
 	// ErrTooLarge refuses a transaction above the backend's limit, or a key,
 	// index, member or log name outside the limits below.
 	ErrTooLarge = errors.New("store: too large")

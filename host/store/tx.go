@@ -8,10 +8,10 @@ import (
 
 // errMiss ends a transaction that asked for what the engine has to fetch
 // first. It runs again when that is there.
-var errMiss = errors.New("store: to be fetched; return this error, the transaction runs again")
+var errMiss = errors.New("store: data not fetched yet; return this error to retry the transaction")
 
 // errDead is what a transaction answers after its function has returned.
-var errDead = errors.New("store: transaction is over; do not keep it")
+var errDead = errors.New("store: transaction used after it finished")
 
 // source is what lies below a batch's overlay. The second result is false when
 // it is not known here, and has been noted to be fetched.
@@ -236,7 +236,7 @@ func (t *txn) Trim(log string, through uint64) error {
 		keep(t.heads, log, head)
 	}
 	if through >= head {
-		return t.fail(fmt.Errorf("store: log %.64q cannot be trimmed up to entry %d: its newest, %d, stays", log, through, head))
+		return t.fail(fmt.Errorf("store: log %.64q cannot be trimmed up to entry %d: its latest entry, %d, must be kept", log, through, head))
 	}
 	if err := t.grow(len(log) + 8); err != nil {
 		return err

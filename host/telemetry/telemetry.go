@@ -52,7 +52,7 @@ func Read(get func(name string) string) (Settings, error) {
 		case "none":
 			return false
 		default:
-			errs = append(errs, fmt.Errorf("%s is %.40q: allowed are otlp and none", exporter, v))
+			errs = append(errs, fmt.Errorf("%s must be otlp or none, got %.40q", exporter, v))
 			return false
 		}
 		own := "OTEL_EXPORTER_OTLP_" + name + "_"
@@ -64,7 +64,7 @@ func Read(get func(name string) string) (Settings, error) {
 			protocol = "OTEL_EXPORTER_OTLP_PROTOCOL"
 		}
 		if v := get(protocol); v != "" && v != "grpc" {
-			errs = append(errs, fmt.Errorf("%s is %.40q: allowed is grpc", protocol, v))
+			errs = append(errs, fmt.Errorf("%s must be grpc, got %.40q", protocol, v))
 		}
 		return true
 	}
@@ -167,5 +167,5 @@ func (s *said) Handle(err error) {
 	more := s.more
 	s.at, s.more = now, 0
 	s.mu.Unlock()
-	s.log.Warn("telemetry was not exported", "error", err, "more_like_it", more)
+	s.log.Warn("telemetry export failed", "error", err, "more_like_it", more)
 }

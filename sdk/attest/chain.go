@@ -130,9 +130,9 @@ func (c *Chain) link(p *part) error {
 	case string(p.service) != c.name:
 		return bad(false, "belongs to the chain %.64q", p.service)
 	case p.seq != c.seq+1:
-		return bad(false, "says it is number %d", p.seq)
+		return bad(false, "has the wrong sequence number %d", p.seq)
 	case !bytes.Equal(p.prev, appendHex(&hex, &c.hash)):
-		return bad(true, "does not continue the one before it: its prev is %s, the hash of entry %d is %x", p.prev, c.seq, c.hash)
+		return bad(true, "does not link to the previous entry: its prev is %s, but the hash of entry %d is %x", p.prev, c.seq, c.hash)
 	}
 	c.seq, c.hash = p.seq, p.hash
 	return nil

@@ -34,7 +34,7 @@ func (d *decisions) add(l *line) (lost uint64, cause string) {
 	case "stats.gap":
 		n, err := strconv.ParseUint(l.value("missing"), 10, 64)
 		if err != nil {
-			return 0, "tells of lost batches and not how many"
+			return 0, "reports lost batches without a valid count"
 		}
 		return n, ""
 	}
@@ -66,7 +66,7 @@ func (d *decisions) decision(l *line) (cause string) {
 	if len(count) > 0 {
 		var err error
 		if n, err = strconv.ParseUint(string(count), 10, 64); err != nil {
-			return "has a count of calls that is no number"
+			return "has a non-numeric call count"
 		}
 	}
 	d.key = d.key[:0]
@@ -81,11 +81,11 @@ func (d *decisions) decision(l *line) (cause string) {
 	switch c.Decision {
 	case "allow":
 		if c.AllowedRegions != "" && (c.Region == "" || !slices.Contains(strings.Split(c.AllowedRegions, ","), c.Region)) {
-			return "allowed calls to an endpoint in region " + strconv.Quote(c.Region) + ", outside the regions allowed, " + c.AllowedRegions
+			return "allowed calls to an endpoint in region " + strconv.Quote(c.Region) + ", outside the allowed regions " + c.AllowedRegions
 		}
 	case "deny":
 	default:
-		return "decided neither allow nor deny"
+		return "has a decision other than allow or deny"
 	}
 	d.counts[string(d.key)] = c
 	return ""

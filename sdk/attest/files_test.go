@@ -132,7 +132,7 @@ func TestSegments(t *testing.T) {
 		seq  uint64
 		want string
 	}{
-		{"none", func(fs fstest.MapFS) { clear(fs) }, 0, "there is no segment file"},
+		{"none", func(fs fstest.MapFS) { clear(fs) }, 0, "no segment files found"},
 		{"a file is missing", func(fs fstest.MapFS) {
 			fs["checkout/6-9.ndjson"] = file(all[5:]...)
 			delete(fs, "checkout/5-9.ndjson")
@@ -140,19 +140,19 @@ func TestSegments(t *testing.T) {
 		{"a file is there twice", func(fs fstest.MapFS) { fs["checkout/4-9.ndjson"] = file(all[3:]...) }, 5, "there twice"},
 		{"a byte changed", func(fs fstest.MapFS) {
 			fs["checkout/1-4.ndjson"].Data = bytes.Replace(fs["checkout/1-4.ndjson"].Data, []byte("f1"), []byte("f2"), 1)
-		}, 2, "does not continue"},
+		}, 2, "does not link"},
 		{"a byte changed at a file's end", func(fs fstest.MapFS) {
 			fs["checkout/1-4.ndjson"].Data = bytes.Replace(fs["checkout/1-4.ndjson"].Data, []byte("gdpr"), []byte("none"), 1)
-		}, 5, "does not continue"},
-		{"an entry is missing", func(fs fstest.MapFS) { fs["checkout/1-4.ndjson"] = file(all[:3]...) }, 4, "the file's name says"},
+		}, 5, "does not link"},
+		{"an entry is missing", func(fs fstest.MapFS) { fs["checkout/1-4.ndjson"] = file(all[:3]...) }, 4, "the file name specifies"},
 		{"an entry too many", func(fs fstest.MapFS) { fs["checkout/1-4.ndjson"] = file(all[:5]...) }, 4, "another follows"},
-		{"the last line is cut", func(fs fstest.MapFS) {
+		{"the last line is truncated", func(fs fstest.MapFS) {
 			d := fs["checkout/5-9.ndjson"].Data
 			fs["checkout/5-9.ndjson"].Data = d[:len(d)-1]
 		}, 0, "no line break"},
 		{"empty", func(fs fstest.MapFS) { fs["checkout/5-9.ndjson"].Data = nil }, 5, "missing"},
 		{"another name", func(fs fstest.MapFS) { fs["checkout/05-9.ndjson"] = file(all[:1]...) }, 0, "its name is not"},
-		{"another folder", func(fs fstest.MapFS) { fs["web/1-4.ndjson"] = fs["checkout/1-4.ndjson"] }, 1, "its folder is"},
+		{"another folder", func(fs fstest.MapFS) { fs["web/1-4.ndjson"] = fs["checkout/1-4.ndjson"] }, 1, "is in directory"},
 		{"a huge line", func(fs fstest.MapFS) { fs["checkout/5-9.ndjson"].Data = bytes.Repeat([]byte("x"), MaxLine+2) }, 0, "more than 65536 bytes"},
 	} {
 		fs := good()
@@ -163,7 +163,7 @@ func TestSegments(t *testing.T) {
 			t.Errorf("%s: %v, want entry %d and %q", tc.name, err, tc.seq, tc.want)
 		}
 	}
-	if _, err := VerifySegments(good(), "other.org"); err == nil || !strings.Contains(err.Error(), "entry 1 does not continue") {
+	if _, err := VerifySegments(good(), "other.org"); err == nil || !strings.Contains(err.Error(), "entry 1 does not link") {
 		t.Errorf("another trust domain: %v", err)
 	}
 }

@@ -14,14 +14,14 @@ import (
 func ParseKey(text []byte) (ed25519.PublicKey, error) {
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "PUBLIC KEY" {
-		return nil, errors.New("is not a public key in PEM: expected -----BEGIN PUBLIC KEY-----")
+		return nil, errors.New("is not a PEM public key: expected -----BEGIN PUBLIC KEY-----")
 	}
 	if next, _ := pem.Decode(rest); next != nil {
-		return nil, errors.New("holds more than one PEM block: expected one key")
+		return nil, errors.New("contains more than one PEM block: expected one key")
 	}
 	key, err := x509.ParsePKIXPublicKey(block.Bytes)
 	if err != nil {
-		return nil, fmt.Errorf("is not a public key in SPKI: %w", err)
+		return nil, fmt.Errorf("is not an SPKI public key: %w", err)
 	}
 	public, ok := key.(ed25519.PublicKey)
 	if !ok {

@@ -54,7 +54,7 @@ func parseLine(raw []byte) (line, error) {
 	l.prev = p.hash()
 	p.word(`}`)
 	if p.err == nil && p.at != len(raw) {
-		p.fail("something follows its end")
+		p.fail("has trailing data")
 	}
 	return l, p.err
 }
@@ -121,7 +121,7 @@ func (p *parser) word(w string) {
 		return
 	}
 	if len(p.b)-p.at < len(w) || string(p.b[p.at:p.at+len(w)]) != w {
-		p.fail("is not laid out as an entry: expected %s", w)
+		p.fail("is malformed: expected %s", w)
 		return
 	}
 	p.at += len(w)
@@ -141,7 +141,7 @@ func (p *parser) number() (n uint64) {
 		n = n*10 + d
 	}
 	if p.at == start || p.b[start] == '0' && p.at > start+1 {
-		p.fail("has no number where one is expected")
+		p.fail("is malformed: expected a number")
 	}
 	return n
 }
@@ -162,21 +162,21 @@ func (p *parser) signed() int64 {
 // text reads a JSON string and returns what is between its quotes.
 func (p *parser) text() []byte {
 	if !p.peek('"') {
-		p.fail("has no text where one is expected")
+		p.fail("is malformed: expected a string")
 		return nil
 	}
 	start := p.at + 1
 	for at := start; ; {
 		n := bytes.IndexByte(p.b[at:], '"')
 		if n < 0 {
-			p.fail("has a text without end")
+			p.fail("has an unterminated string")
 			return nil
 		}
 		end := at + n
 		if !p.escapes || !escaped(p.b[start:end]) {
 			p.at = end + 1
 			if p.escapes && !validEscapes(p.b[start:end]) {
-				p.fail("has an escape that JSON does not know")
+				p.fail("has an invalid JSON escape")
 			}
 			return p.b[start:end]
 		}
@@ -229,7 +229,7 @@ func (p *parser) members() []byte {
 		}
 		key := p.text()
 		if p.err == nil && (len(key) == 0 || last != nil && bytes.Compare(last, key) >= 0) {
-			p.fail("has detail keys that are not in their order")
+			p.fail("has detail keys that are out of order")
 		}
 		last = key
 		p.word(":")
@@ -259,7 +259,7 @@ func (p *parser) evidence() {
 func (p *parser) hash() []byte {
 	t := p.text()
 	if p.err == nil && !isHash(t) {
-		p.fail("has no hash of 64 hex digits where one is expected")
+		p.fail("is malformed: expected a hash of 64 hex digits")
 	}
 	return t
 }

@@ -26,13 +26,13 @@ func TestChainNamesTheEntry(t *testing.T) {
 		lines [][]byte
 		want  string
 	}{
-		{"swapped", [][]byte{l[0], l[2], l[1]}, "entry 2 says it is number 3"},
-		{"deleted", [][]byte{l[0], l[2]}, "entry 2 says it is number 3"},
-		{"first dropped", [][]byte{l[1]}, "entry 1 says it is number 2"},
-		{"repeated", [][]byte{l[0], l[0]}, "entry 2 says it is number 1"},
-		{"cut", [][]byte{l[0], []byte("{")}, "entry 2 is not laid out as an entry"},
+		{"swapped", [][]byte{l[0], l[2], l[1]}, "entry 2 has the wrong sequence number 3"},
+		{"deleted", [][]byte{l[0], l[2]}, "entry 2 has the wrong sequence number 3"},
+		{"first dropped", [][]byte{l[1]}, "entry 1 has the wrong sequence number 2"},
+		{"repeated", [][]byte{l[0], l[0]}, "entry 2 has the wrong sequence number 1"},
+		{"cut", [][]byte{l[0], []byte("{")}, "entry 2 is malformed"},
 		{"two lines", [][]byte{append(bytes.Clone(l[0]), '\n')}, "entry 1 is not one line"},
-		{"changed", [][]byte{l[0], bytes.Replace(l[1], []byte("fadp"), []byte("none"), 1), l[2]}, "entry 3 does not continue"},
+		{"changed", [][]byte{l[0], bytes.Replace(l[1], []byte("fadp"), []byte("none"), 1), l[2]}, "entry 3 does not link"},
 	} {
 		c := NewChain(domain, service)
 		var err error
@@ -48,7 +48,7 @@ func TestChainNamesTheEntry(t *testing.T) {
 	if err := NewChain(domain, "web").Add(l[0]); err == nil || !strings.Contains(err.Error(), "belongs to the chain") {
 		t.Errorf("an entry of another chain: %v", err)
 	}
-	if err := NewChain("other.org", service).Add(l[0]); err == nil || !strings.Contains(err.Error(), "does not continue") {
+	if err := NewChain("other.org", service).Add(l[0]); err == nil || !strings.Contains(err.Error(), "does not link") {
 		t.Errorf("an entry of another trust domain: %v", err)
 	}
 }
@@ -71,8 +71,8 @@ func TestOneWayToWrite(t *testing.T) {
 		{"a huge number", `"seq":2`, `"seq":18446744073709551616`, "too large"},
 		{"a fraction", `"time_ms":1`, `"time_ms":1.5`, "expected"},
 		{"an unknown member", `,"detail"`, `,"more":1,"detail"`, "expected"},
-		{"detail twice", `"decision":"deny"`, `"decision":"deny","decision":"deny"`, "not in their order"},
-		{"detail out of order", `"allowed_regions":"ch-zurich","decision":"deny"`, `"decision":"deny","allowed_regions":"ch-zurich"`, "not in their order"},
+		{"detail twice", `"decision":"deny"`, `"decision":"deny","decision":"deny"`, "out of order"},
+		{"detail out of order", `"allowed_regions":"ch-zurich","decision":"deny"`, `"decision":"deny","allowed_regions":"ch-zurich"`, "out of order"},
 		{"an empty detail", `"decision":"deny"`, `"decision":""`, "empty detail"},
 		{"detail that is no text", `"decision":"deny"`, `"decision":1`, "no text"},
 		{"a trailing comma", `"rule_id":"fadp"}`, `"rule_id":"fadp",}`, "no text"},
@@ -86,7 +86,7 @@ func TestOneWayToWrite(t *testing.T) {
 	} {
 		raw := bytes.Replace(l[1], []byte(tc.old), []byte(tc.new), 1)
 		if tc.want == "" {
-			raw, tc.want = append(raw, ' '), "follows its end"
+			raw, tc.want = append(raw, ' '), "trailing data"
 		} else if bytes.Equal(raw, l[1]) {
 			t.Fatalf("%s changes nothing", tc.name)
 		}

@@ -78,7 +78,7 @@ func OpenMemory(path string) (*Memory, error) {
 		return nil, err
 	}
 	bad := func(why string) error {
-		return fmt.Errorf("%s does not hold what was seen before: %s; restore it, or remove it to begin anew", path, why)
+		return fmt.Errorf("%s is not a valid checkpoint file: %s; restore it, or remove it to start over", path, why)
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields()
@@ -86,11 +86,11 @@ func OpenMemory(path string) (*Memory, error) {
 		return nil, bad(err.Error())
 	}
 	if m.data.Format != memoryFormat {
-		return nil, bad(fmt.Sprintf("it has format %d, this program reads %d", m.data.Format, memoryFormat))
+		return nil, bad(fmt.Sprintf("it has format %d, but this version supports %d", m.data.Format, memoryFormat))
 	}
 	for _, c := range m.data.Chains {
 		if c.Seq == 0 || !isHash([]byte(c.Hash)) {
-			return nil, bad("the head of " + c.Chain + " is none")
+			return nil, bad("the head of " + c.Chain + " is invalid")
 		}
 	}
 	for _, k := range m.data.Keys {

@@ -13,7 +13,7 @@ import (
 // checkMode refuses a memory that others may change or read.
 func checkMode(path string, info fs.FileInfo) error {
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("%s has mode %04o, others than its owner must have no access: chmod 600 %s", path, mode, path)
+		return fmt.Errorf("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", path, mode, path)
 	}
 	return nil
 }

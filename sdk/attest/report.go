@@ -70,7 +70,7 @@ func (r *Report) Complete() error {
 	r.LastSeq, r.Gaps = r.FirstSeq+uint64(len(r.Entries))-1, 0
 	prev, err := hex.DecodeString(r.FirstPrev)
 	if err != nil || len(prev) != hashLen {
-		return &Fault{Chain: r.Service, Seq: r.FirstSeq, Cause: "has no hash before it"}
+		return &Fault{Chain: r.Service, Seq: r.FirstSeq, Cause: "has no valid previous hash"}
 	}
 	chain, counts := ChainAfter(r.Service, r.FirstSeq-1, [32]byte(prev)), newDecisions()
 	if _, err := chain.addAll(r.Entries, func(_ int, l *line) error {
@@ -147,11 +147,11 @@ func (r *Report) header(b []byte, count uint64) []byte {
 // byte. It checks no hash. An error is a [*Fault].
 func Parse(raw []byte) (*Report, error) {
 	bad := func(format string, args ...any) (*Report, error) {
-		return nil, &Fault{Cause: "the layout does not hold: " + fmt.Sprintf(format, args...)}
+		return nil, &Fault{Cause: "invalid report layout: " + fmt.Sprintf(format, args...)}
 	}
 	head, rest, ok := bytes.Cut(raw, []byte("\n"+entriesBegin))
 	if !ok {
-		return bad(`there is no line "entries":[ that begins the entries`)
+		return bad(`the line "entries":[ is missing`)
 	}
 	var h struct {
 		Schema, Service, Nonce string
@@ -176,10 +176,10 @@ func Parse(raw []byte) (*Report, error) {
 	}
 	object := append(bytes.TrimSuffix(bytes.Clone(head), []byte(",")), '}')
 	if err := json.Unmarshal(object, &h); err != nil {
-		return bad("the members before the entries are not JSON: %v", err)
+		return bad("the fields before the entries are not valid JSON: %v", err)
 	}
 	if h.Schema != Schema {
-		return bad("the schema is %.64q, this program checks %s", h.Schema, Schema)
+		return bad("the schema is %.64q, expected %s", h.Schema, Schema)
 	}
 	r := &Report{
 		TrustDomain: h.TrustDomain, Service: h.Service, Nonce: h.Nonce, IssuedMS: h.IssuedMS, FromUnix: h.Asked.FromUnix, ToUnix: h.Asked.ToUnix,
@@ -196,7 +196,7 @@ func Parse(raw []byte) (*Report, error) {
 	}
 	if len(entries) > 0 {
 		if entries, ok = bytes.CutSuffix(entries, []byte("\n")); !ok {
-			return bad("the last entry is not a line of its own")
+			return bad("the last entry is not on its own line")
 		}
 		r.Entries = bytes.Split(entries, []byte("\n"))
 	}
@@ -225,7 +225,7 @@ func (r *Report) misplaced(i int) error {
 			return &Fault{Chain: r.Service, Seq: r.FirstSeq + uint64(at), Cause: err.Error()}
 		}
 	}
-	return &Fault{Chain: r.Service, Seq: r.FirstSeq + uint64(i), Cause: "is not a line of its own that ends with } and, unless it is the last, a comma"}
+	return &Fault{Chain: r.Service, Seq: r.FirstSeq + uint64(i), Cause: "must be on its own line and end with }, followed by a comma unless it is the last"}
 }
 
 // firstDifference says in which line two texts differ.

@@ -60,7 +60,7 @@ func VerifySegments(dir fs.FS, trustDomain string) ([]Segments, error) {
 		return nil, err
 	}
 	if len(chains) == 0 {
-		return nil, &Fault{Cause: "there is no segment file, <chain>/<first>-<last>.ndjson"}
+		return nil, &Fault{Cause: "no segment files found (<chain>/<first>-<last>.ndjson)"}
 	}
 	var out []Segments
 	for folder, files := range chains {
@@ -89,7 +89,7 @@ func verifyChain(dir fs.FS, folder string, files []segment, trustDomain string) 
 	out := Segments{Files: len(files)}
 	for _, s := range files {
 		if chain != nil && s.first != chain.Seq()+1 {
-			return out, &Fault{Page: s.name, Chain: out.Chain, Seq: chain.Seq() + 1, Cause: fmt.Sprintf("is missing or there twice: the file before ends at entry %d", chain.Seq())}
+			return out, &Fault{Page: s.name, Chain: out.Chain, Seq: chain.Seq() + 1, Cause: fmt.Sprintf("is missing or duplicated: the previous file ends at entry %d", chain.Seq())}
 		}
 		if err := eachLine(dir, s.name, func(raw []byte) error {
 			if chain == nil {
@@ -99,7 +99,7 @@ func verifyChain(dir fs.FS, folder string, files []segment, trustDomain string) 
 				}
 				out.Chain, out.FirstSeq = l.plain(l.service), s.first
 				if folder != "." && path.Base(folder) != out.Chain {
-					return &Fault{Chain: out.Chain, Seq: s.first, Cause: fmt.Sprintf("belongs to the chain %.64q, its folder is %.64q", out.Chain, path.Base(folder))}
+					return &Fault{Chain: out.Chain, Seq: s.first, Cause: fmt.Sprintf("belongs to the chain %.64q, but is in directory %.64q", out.Chain, path.Base(folder))}
 				}
 				chain = ChainAfter(out.Chain, s.first-1, [32]byte(must(hex.DecodeString(string(l.prev)))))
 				if s.first == 1 && trustDomain != "" {
@@ -107,7 +107,7 @@ func verifyChain(dir fs.FS, folder string, files []segment, trustDomain string) 
 				}
 			}
 			if chain.Seq() == s.last {
-				return &Fault{Chain: out.Chain, Seq: s.last, Cause: "is to be the last by the file's name, and another follows"}
+				return &Fault{Chain: out.Chain, Seq: s.last, Cause: "is the last entry according to the file name, but another follows"}
 			}
 			return chain.Add(raw)
 		}); err != nil {
@@ -122,7 +122,7 @@ func verifyChain(dir fs.FS, folder string, files []segment, trustDomain string) 
 			if chain != nil {
 				seq = chain.Seq() + 1
 			}
-			return out, &Fault{Page: s.name, Chain: out.Chain, Seq: seq, Cause: fmt.Sprintf("is missing: the file's name says that it goes to entry %d", s.last)}
+			return out, &Fault{Page: s.name, Chain: out.Chain, Seq: seq, Cause: fmt.Sprintf("is missing: the file name specifies entries up to %d", s.last)}
 		}
 	}
 	hash := chain.Hash()
@@ -152,7 +152,7 @@ func eachLine(dir fs.FS, name string, fn func(raw []byte) error) error {
 		case errors.Is(err, io.EOF) && len(raw) == 0:
 			return nil
 		case errors.Is(err, io.EOF):
-			return &Fault{Cause: "the last line is cut: it has no line break"}
+			return &Fault{Cause: "the last line is truncated: it has no line break"}
 		case errors.Is(err, bufio.ErrBufferFull):
 			return &Fault{Cause: fmt.Sprintf("a line has more than %d bytes", MaxLine)}
 		case err != nil:

@@ -61,7 +61,7 @@ type Result struct {
 // that does not hold.
 func Verify(pages []Page, o Options) (*Result, error) {
 	if len(pages) == 0 {
-		return nil, &Fault{Cause: "there is no report"}
+		return nil, &Fault{Cause: "no reports found"}
 	}
 	v := verifier{o: o, decisions: newDecisions()}
 	for _, p := range pages {
@@ -76,7 +76,7 @@ func Verify(pages []Page, o Options) (*Result, error) {
 	last := v.last
 	if last.NextSeq != 0 {
 		return nil, &Fault{Page: pages[len(pages)-1].Name, Chain: last.Service, Seq: last.NextSeq,
-			Cause: "is missing: the report says to go on there, and there is no further report"}
+			Cause: "is missing: the report continues at this entry, but there is no further report"}
 	}
 	return v.result(len(pages))
 }
@@ -106,11 +106,11 @@ func (v *verifier) page(p Page) error {
 	}
 	switch id := KeyID(v.o.Key); {
 	case r.KeyID != id:
-		return bad("the signer is said to be %.80s, the key that signed is %s", r.KeyID, id)
+		return bad("the declared signer is %.80s, but the signing key is %s", r.KeyID, id)
 	case v.o.Service != nil && r.Service != *v.o.Service:
-		return bad("it is about %.80q, asked was for %.80q", r.Service, *v.o.Service)
+		return bad("the report is for %.80q, expected %.80q", r.Service, *v.o.Service)
 	case v.o.Nonce != nil && r.Nonce != *v.o.Nonce:
-		return bad("the nonce is %.80q, asked was with %.80q: this is an answer to another question", r.Nonce, *v.o.Nonce)
+		return bad("the nonce is %.80q, expected %.80q: the report belongs to a different request", r.Nonce, *v.o.Nonce)
 	}
 	if err := v.follows(r); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (v *verifier) page(p Page) error {
 		return err
 	}
 	if gaps != r.Gaps {
-		return bad("gaps is %d, the entries tell of %d", r.Gaps, gaps)
+		return bad("gaps is %d, but the entries record %d", r.Gaps, gaps)
 	}
 	if err := checkHead(r); err != nil {
 		return err
@@ -143,11 +143,11 @@ func (v *verifier) page(p Page) error {
 // forged says why a signature does not hold, as exactly as the bytes let it: the
 // first bad entry, or another key.
 func (v *verifier) forged(r *Report, err error) error {
-	const cause = "the signature does not fit the report and the pinned key"
+	const cause = "the signature does not match the report and the pinned key"
 	var f *Fault
 	if err == nil {
 		if id := KeyID(v.o.Key); r.KeyID != id {
-			return &Fault{Chain: r.Service, Cause: fmt.Sprintf("%s: it names the signer %.80s, pinned is %s", cause, r.KeyID, id)}
+			return &Fault{Chain: r.Service, Cause: fmt.Sprintf("%s: the declared signer is %.80s, the pinned key is %s", cause, r.KeyID, id)}
 		}
 		if _, _, err = v.run(r, newDecisions()); err == nil {
 			err = checkHead(r)
@@ -158,9 +158,9 @@ func (v *verifier) forged(r *Report, err error) error {
 		if f.Seq != 0 {
 			why = fmt.Sprintf("entry %d %s", f.Seq, f.Cause)
 		}
-		return &Fault{Chain: f.Chain, Seq: f.Seq, Cause: "is not what was signed: " + why}
+		return &Fault{Chain: f.Chain, Seq: f.Seq, Cause: "differs from the signed content: " + why}
 	}
-	return &Fault{Cause: cause + ": a byte of either was changed"}
+	return &Fault{Cause: cause + ": the report or its signature was modified"}
 }
 
 // follows checks that a page is the one after those before.
@@ -173,17 +173,17 @@ func (v *verifier) follows(r *Report) error {
 	}
 	switch l := v.last; {
 	case l.NextSeq == 0:
-		return bad("is on a page too many: the one before says that it is the last")
+		return bad("is on an extra page: the previous page is marked as the last")
 	case r.TrustDomain != l.TrustDomain || r.Service != l.Service:
-		return bad("is of the chain %.80q of %.80q, the page before of %.80q of %.80q", r.Service, r.TrustDomain, l.Service, l.TrustDomain)
+		return bad("belongs to chain %.80q in %.80q, but the previous page to %.80q in %.80q", r.Service, r.TrustDomain, l.Service, l.TrustDomain)
 	case r.Nonce != l.Nonce:
-		return bad("is on a page with the nonce %.80q, the page before has %.80q", r.Nonce, l.Nonce)
+		return bad("is on a page with the nonce %.80q, but the previous page has %.80q", r.Nonce, l.Nonce)
 	case r.FirstSeq != l.NextSeq:
-		return bad("begins this page, the one before says to go on at %d", l.NextSeq)
+		return bad("starts this page, but the previous page continues at %d", l.NextSeq)
 	case r.FirstPrev != l.LastHash:
-		return bad("begins this page and does not continue the one before: first_prev is %s, its last_hash is %s", r.FirstPrev, l.LastHash)
+		return bad("starts this page but does not link to the previous page: first_prev is %s, the previous last_hash is %s", r.FirstPrev, l.LastHash)
 	case r.Head.Seq < l.Head.Seq:
-		return bad("is on a page whose head is entry %d, the page before had %d", r.Head.Seq, l.Head.Seq)
+		return bad("is on a page whose head is entry %d, but the previous page had %d", r.Head.Seq, l.Head.Seq)
 	}
 	return nil
 }
@@ -195,12 +195,12 @@ func (v *verifier) run(r *Report, counts *decisions) (chain *Chain, gaps uint64,
 	}
 	if len(r.Entries) == 0 {
 		if r.FirstSeq != 0 || r.LastSeq != 0 || r.FirstPrev != "" || r.LastHash != "" || r.NextSeq != 0 {
-			return bad(0, "there is no entry, and first_seq, last_seq, first_prev, last_hash or next_seq says that there is")
+			return bad(0, "the report has no entries, but first_seq, last_seq, first_prev, last_hash or next_seq is set")
 		}
 		return nil, 0, nil
 	}
 	if r.FirstSeq == 0 || r.LastSeq != r.FirstSeq+uint64(len(r.Entries))-1 {
-		return bad(0, "first_seq %d and last_seq %d do not go with %d entries", r.FirstSeq, r.LastSeq, len(r.Entries))
+		return bad(0, "first_seq %d and last_seq %d are inconsistent with %d entries", r.FirstSeq, r.LastSeq, len(r.Entries))
 	}
 	prev, err := hex.DecodeString(r.FirstPrev)
 	if err != nil || !isHash([]byte(r.FirstPrev)) {
@@ -254,10 +254,10 @@ func blame(r *Report, i int, err error) error {
 		return f
 	}
 	if i == 0 {
-		return &Fault{Chain: r.Service, Cause: fmt.Sprintf("first_prev is %s, and entry %d names another hash", r.FirstPrev, f.Seq)}
+		return &Fault{Chain: r.Service, Cause: fmt.Sprintf("first_prev is %s, but entry %d links to a different hash", r.FirstPrev, f.Seq)}
 	}
 	before := sha256.Sum256(r.Entries[i-1])
-	return &Fault{Chain: r.Service, Seq: f.Seq - 1, Cause: fmt.Sprintf("was changed: it hashes to %x, and entry %d, which holds, names another hash", before, f.Seq)}
+	return &Fault{Chain: r.Service, Seq: f.Seq - 1, Cause: fmt.Sprintf("was changed: it hashes to %x, but the valid entry %d links to a different hash", before, f.Seq)}
 }
 
 // checkHead checks a page's head and next_seq against its entries.
@@ -270,19 +270,19 @@ func checkHead(r *Report) error {
 	case !isHash([]byte(r.Head.Hash)):
 		return bad("the head's hash is %.80q: expected 64 hex digits", r.Head.Hash)
 	case r.Head.Seq < r.LastSeq:
-		return bad("the head is entry %d, before the last entry here, %d", r.Head.Seq, r.LastSeq)
+		return bad("the head is entry %d, before the report's last entry, %d", r.Head.Seq, r.LastSeq)
 	case r.Head.Seq == r.LastSeq && len(r.Entries) > 0 && r.Head.Hash != r.LastHash:
 		return bad("the head is entry %d with hash %s, that entry hashes to %s", r.Head.Seq, r.Head.Hash, r.LastHash)
 	case r.Head.Seq == 0 && r.Head.Hash != hex.EncodeToString(genesis[:]):
-		return bad("the chain is empty and its head is not its beginning, %x", genesis)
+		return bad("the chain is empty, but its head is not the initial hash %x", genesis)
 	case r.NextSeq != 0 && (r.NextSeq != r.LastSeq+1 || r.NextSeq > r.Head.Seq):
 		return bad("next_seq is %d, after last_seq %d with head %d", r.NextSeq, r.LastSeq, r.Head.Seq)
 	case r.NextSeq == 0 && r.FromUnix == 0 && r.ToUnix == 0 && len(r.Entries) > 0 && r.LastSeq != r.Head.Seq:
-		return bad("the tail is cut: asked was for all up to now, it ends at entry %d, and the head is %d", r.LastSeq, r.Head.Seq)
+		return bad("the log is truncated: all entries were requested, but the report ends at entry %d and the head is %d", r.LastSeq, r.Head.Seq)
 	case r.Older != nil && (!isHash([]byte(r.Older.LastHash)) || len(r.Entries) > 0 && r.FirstSeq <= r.Older.LastSeq):
-		return bad("older names entry %d with hash %.80q, and the first here is %d", r.Older.LastSeq, r.Older.LastHash, r.FirstSeq)
+		return bad("older refers to entry %d with hash %.80q, but the report starts at %d", r.Older.LastSeq, r.Older.LastHash, r.FirstSeq)
 	case r.Older != nil && len(r.Entries) > 0 && r.FirstSeq == r.Older.LastSeq+1 && r.FirstPrev != r.Older.LastHash:
-		return bad("first_prev is %s, the entry before it is said to hash to %s", r.FirstPrev, r.Older.LastHash)
+		return bad("first_prev is %s, but the declared hash of the previous entry is %s", r.FirstPrev, r.Older.LastHash)
 	}
 	return nil
 }
@@ -307,7 +307,7 @@ func (v *verifier) begins() error {
 		return nil
 	}
 	return &Fault{Chain: f.Service, Seq: begin,
-		Cause: fmt.Sprintf("is missing: asked was from the beginning, and there is no entry before %d; if it was fetched with --from-seq, accept that with --allow-gap", first)}
+		Cause: fmt.Sprintf("is missing: expected the start of the chain, but the report starts at %d; if it was fetched with --from-seq, use --allow-gap", first)}
 }
 
 func (v *verifier) result(pages int) (*Result, error) {
@@ -321,16 +321,16 @@ func (v *verifier) result(pages int) (*Result, error) {
 	}
 	checked := func(format string, args ...any) { r.Checked = append(r.Checked, fmt.Sprintf(format, args...)) }
 	open := func(format string, args ...any) { r.NotProvable = append(r.NotProvable, fmt.Sprintf(format, args...)) }
-	checked("the signature of %s is by the pinned key %s", counted(uint64(pages), "report"), l.KeyID)
+	checked("%s signed by the pinned key %s", counted(uint64(pages), "report"), l.KeyID)
 	if v.from != nil {
 		r.FirstSeq, r.LastSeq = v.from.FirstSeq, v.chain.Seq()
-		checked("entries %d to %d are there, in order, unchanged, each continuing the one before", r.FirstSeq, r.LastSeq)
+		checked("entries %d to %d are complete, in order, unchanged and linked by their hashes", r.FirstSeq, r.LastSeq)
 	}
 	if r.FirstSeq == 1 {
 		checked("entry 1 begins the chain %s of %s", r.Service, r.TrustDomain)
 	}
 	if r.LastSeq == l.Head.Seq && r.Entries > 0 {
-		checked("the last entry is the head of the chain when the report was made")
+		checked("the last entry was the head of the chain when the report was issued")
 	}
 	allowed, denied, unnamed := v.decisions.totals()
 	checked("%s allowed, each into a region that its rule allows; %d denied", counted(allowed, "call"), denied)
@@ -340,26 +340,26 @@ func (v *verifier) result(pages int) (*Result, error) {
 	}
 	switch {
 	case r.Entries == 0:
-		open("anything about entries: there is none in the range asked for")
+		open("anything about entries: the requested range is empty")
 	case r.FirstSeq > 1 && r.Older != nil:
-		open("what happened up to entry %d: it moved to segment files, %s on the host; check those with dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
+		open("events up to entry %d: they are archived in segment files (%s on the host); run dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
 	case r.FirstSeq > 1:
-		open("what happened before entry %d: it was not asked for, or is not here", r.FirstSeq)
+		open("events before entry %d: they were not requested or are not included", r.FirstSeq)
 	}
 	if r.LastSeq < l.Head.Seq {
-		open("what happened after entry %d, up to the head %d: it was not asked for", r.LastSeq, l.Head.Seq)
+		open("events after entry %d, up to the head %d: they were not requested", r.LastSeq, l.Head.Seq)
 	}
 	if unnamed > 0 {
-		open("where %s was allowed to go: their entries name no allowed regions", counted(unnamed, "call"))
+		open("data residency of %s: the entries list no allowed regions", counted(unnamed, "call"))
 	}
 	if r.Gaps > 0 {
-		open("what %s of clients said: they got lost before they reached the host", counted(r.Gaps, "batch"))
+		open("the contents of %s from clients: lost before reaching the host", counted(r.Gaps, "batch"))
 	}
 	if v.o.Nonce == nil {
-		open("that this is the newest report: that needs the nonce that it was asked for with")
+		open("that this is the latest report: this requires the request's nonce")
 	}
-	open("that nothing was rewritten which nobody had seen: whoever holds the signing key can sign another history")
-	open("that clients reported every decision: the log holds what was reported")
+	open("that entries not previously verified are original: anyone with the signing key can sign a different history")
+	open("that clients reported every decision: the log contains only reported decisions")
 	return r, nil
 }
 
@@ -368,7 +368,7 @@ func (v *verifier) continues(r *Result, checked, open func(string, ...any)) erro
 	r.Now = Seen{Head: r.Head, IssuedMS: r.IssuedMS, Nonce: r.Nonce}
 	seen := v.o.Seen
 	if seen == nil {
-		open("that the tail was not cut and history not rewritten: nothing is remembered of this chain yet; from now on its head is")
+		open("that the log was not truncated or rewritten: there is no saved checkpoint to compare against")
 		return nil
 	}
 	bad := func(seq uint64, format string, args ...any) error {
@@ -378,27 +378,27 @@ func (v *verifier) continues(r *Result, checked, open func(string, ...any)) erro
 	switch {
 	case r.Head.Seq < seen.Seq:
 		if r.IssuedMS < seen.IssuedMS {
-			return bad(0, "this is an older report played again: it was issued at %s (nonce %.80q) with head %d; one of %s (nonce %.80q) with head %d was seen",
+			return bad(0, "this is a replay of an older report: it was issued at %s (nonce %.80q) with head %d, but the saved checkpoint is from %s (nonce %.80q) with head %d",
 				when(r.IssuedMS), r.Nonce, r.Head.Seq, when(seen.IssuedMS), seen.Nonce, seen.Seq)
 		}
-		return bad(r.Head.Seq+1, "is missing: the chain now ends at entry %d, and entry %d was seen before: the tail was cut", r.Head.Seq, seen.Seq)
+		return bad(r.Head.Seq+1, "is missing: the chain now ends at entry %d, but the saved checkpoint is entry %d: the log was truncated", r.Head.Seq, seen.Seq)
 	case r.Head.Seq == seen.Seq && r.Head.Hash != seen.Hash,
 		v.seenHash != "" && v.seenHash != seen.Hash:
-		return bad(seen.Seq, "had the hash %s when it was seen before, and has another now: history was rewritten there or before", seen.Hash)
+		return bad(seen.Seq, "does not match the saved checkpoint hash %s: history was rewritten at or before this entry", seen.Hash)
 	case v.from != nil && v.from.FirstSeq == seen.Seq+1 && v.from.FirstPrev != seen.Hash:
-		return bad(v.from.FirstSeq, "does not continue entry %d as it was seen before: history was rewritten", seen.Seq)
+		return bad(v.from.FirstSeq, "does not link to the saved checkpoint at entry %d: history was rewritten", seen.Seq)
 	case v.seenHash != "" || v.from != nil && v.from.FirstSeq == seen.Seq+1 || r.Head.Seq == seen.Seq:
-		checked("it continues entry %d, which was seen before", seen.Seq)
+		checked("the chain continues from the saved checkpoint at entry %d", seen.Seq)
 		return nil
 	case r.LastSeq < seen.Seq: // a look back, or none at all
 		r.Now = *seen
-		open("that the chain still continues entry %d, which was seen before: the entries up to it are not here", seen.Seq)
+		open("that the chain still includes the saved checkpoint at entry %d: the reports end before it", seen.Seq)
 		return nil
 	case v.o.AllowGap:
-		open("that entries %d to %d, between what was seen before and this, are as they were: they are not here", seen.Seq+1, r.FirstSeq-1)
+		open("that entries %d to %d, between the saved checkpoint and these reports, are unchanged: they are not included", seen.Seq+1, r.FirstSeq-1)
 		return nil
 	}
-	return bad(seen.Seq+1, "is missing: entry %d was seen before, and this begins at %d; fetch with --from-seq %d, or accept the gap with --allow-gap", seen.Seq, r.FirstSeq, seen.Seq+1)
+	return bad(seen.Seq+1, "is missing: the saved checkpoint is entry %d, but the reports start at %d; fetch with --from-seq %d, or accept the gap with --allow-gap", seen.Seq, r.FirstSeq, seen.Seq+1)
 }
 
 // counted writes "1 call", "2 calls", "2 batches".

@@ -147,17 +147,17 @@ func TestTampering(t *testing.T) {
 		{"the last changed", func(r *Report) {
 			r.Entries[11] = bytes.Replace(r.Entries[11], []byte("gdpr"), []byte("none"), 1)
 		}, 12, "hashes to"},
-		{"swapped", func(r *Report) { r.Entries[4], r.Entries[5] = r.Entries[5], r.Entries[4] }, 5, "says it is number 6"},
+		{"swapped", func(r *Report) { r.Entries[4], r.Entries[5] = r.Entries[5], r.Entries[4] }, 5, "has the wrong sequence number 6"},
 		{"deleted", func(r *Report) {
 			r.Entries = append(r.Entries[:4:4], r.Entries[5:]...)
 			r.LastSeq--
-		}, 5, "says it is number 6"},
-		{"deleted and not told", func(r *Report) { r.Entries = append(r.Entries[:4:4], r.Entries[5:]...) }, 0, "do not go with 11 entries"},
+		}, 5, "has the wrong sequence number 6"},
+		{"deleted and not told", func(r *Report) { r.Entries = append(r.Entries[:4:4], r.Entries[5:]...) }, 0, "are inconsistent with 11 entries"},
 		{"inserted", func(r *Report) {
 			r.Entries = append(r.Entries[:5:5], r.Entries[4:]...)
 			r.LastSeq++
-		}, 6, "says it is number 5"},
-		{"the first dropped", func(r *Report) { r.Entries = r.Entries[1:] }, 0, "do not go with"},
+		}, 6, "has the wrong sequence number 5"},
+		{"the first dropped", func(r *Report) { r.Entries = r.Entries[1:] }, 0, "are inconsistent with"},
 		{"the first dropped and told as such", func(r *Report) {
 			r.Entries, r.FirstSeq = r.Entries[1:], 2
 			r.FirstPrev = r.LastHash
@@ -169,26 +169,26 @@ func TestTampering(t *testing.T) {
 			r.Entries = other
 			r.FirstPrev = hex.EncodeToString(otherHashes[0][:])
 		}, 0, "the chain begins with"},
-		{"count", func(r *Report) { r.Gaps++ }, 0, "gaps is 7, the entries tell of 6"},
-		{"head before the last", func(r *Report) { r.Head = Head{11, hex.EncodeToString(hashes[11][:])} }, 0, "before the last entry"},
+		{"count", func(r *Report) { r.Gaps++ }, 0, "gaps is 7, but the entries record 6"},
+		{"head before the last", func(r *Report) { r.Head = Head{11, hex.EncodeToString(hashes[11][:])} }, 0, "before the report's last entry"},
 		{"head of another hash", func(r *Report) { r.Head.Hash = r.FirstPrev }, 0, "the head is entry 12 with hash"},
 		{"last_hash", func(r *Report) { r.LastHash = r.FirstPrev }, 0, "last_hash is"},
-		{"cut tail", func(r *Report) { r.Head = Head{13, r.LastHash} }, 0, "the tail is cut"},
+		{"cut tail", func(r *Report) { r.Head = Head{13, r.LastHash} }, 0, "the log is truncated"},
 		{"next_seq before the end", func(r *Report) { r.NextSeq = 13 }, 0, "next_seq is 13"},
 		{"a hole before the next page", func(r *Report) { r.NextSeq, r.Head.Seq = 14, 20 }, 0, "next_seq is 14"},
-		{"another signer's name", func(r *Report) { r.KeyID = "sha256:00" }, 0, "the signer is said to be"},
+		{"another signer's name", func(r *Report) { r.KeyID = "sha256:00" }, 0, "the declared signer is"},
 		{"the first dropped, with all its numbers", func(r *Report) {
 			r.Entries, r.FirstSeq, r.FirstPrev = r.Entries[1:], 2, hex.EncodeToString(hashes[1][:])
-		}, 1, "is missing: asked was from the beginning"},
+		}, 1, "is missing: expected the start of the chain"},
 		{"all dropped", func(r *Report) {
 			r.Entries, r.FirstSeq, r.LastSeq, r.FirstPrev, r.LastHash, r.Gaps = nil, 0, 0, "", "", 0
-		}, 1, "is missing: asked was from the beginning"},
+		}, 1, "is missing: expected the start of the chain"},
 		{"the first dropped after those that moved", func(r *Report) {
 			r.Entries, r.FirstSeq, r.FirstPrev = r.Entries[4:], 5, hex.EncodeToString(hashes[4][:])
 			r.Gaps -= 2
 			r.Older = &Older{LastSeq: 3, LastHash: hex.EncodeToString(hashes[3][:]), Segments: "segments/checkout"}
-		}, 4, "is missing: asked was from the beginning"},
-		{"an empty report that is none", func(r *Report) { r.Entries, r.Gaps = nil, 0 }, 0, "there is no entry"},
+		}, 4, "is missing: expected the start of the chain"},
+		{"an empty report that is none", func(r *Report) { r.Entries, r.Gaps = nil, 0 }, 0, "the report has no entries"},
 	} {
 		r := report(all, hashes, 1, 12)
 		r.Entries = append([][]byte{}, r.Entries...)
@@ -223,11 +223,11 @@ func TestKeyAndQuestion(t *testing.T) {
 		o    Options
 		want string
 	}{
-		{"another key than the pinned", p, Options{Key: foreign.Public().(ed25519.PublicKey)}, "it names the signer"},
-		{"a signature by another key", Page{p.Name, p.Report, ed25519.Sign(foreign, p.Report)}, Options{Key: public}, "the signature does not fit"},
-		{"no signature", Page{p.Name, p.Report, nil}, Options{Key: public}, "the signature does not fit"},
+		{"another key than the pinned", p, Options{Key: foreign.Public().(ed25519.PublicKey)}, "the declared signer is"},
+		{"a signature by another key", Page{p.Name, p.Report, ed25519.Sign(foreign, p.Report)}, Options{Key: public}, "the signature does not match"},
+		{"no signature", Page{p.Name, p.Report, nil}, Options{Key: public}, "the signature does not match"},
 		{"another service", p, Options{Key: public, Service: &web}, `about "checkout", asked was for "web"`},
-		{"another nonce", p, Options{Key: public, Nonce: &old}, "an answer to another question"},
+		{"another nonce", p, Options{Key: public, Nonce: &old}, "a different request"},
 		{"as asked", p, Options{Key: public, Service: &checkout, Nonce: &nonce}, ""},
 	} {
 		_, err := Verify([]Page{tc.p}, tc.o)
@@ -243,14 +243,14 @@ func TestResidency(t *testing.T) {
 		want   string // of the fault, or of what is not provable
 		fault  bool
 	}{
-		{`"allowed_regions":"eu-west","decision":"allow","endpoint_region":"us-east"`, `region "us-east", outside the regions allowed, eu-west`, true},
+		{`"allowed_regions":"eu-west","decision":"allow","endpoint_region":"us-east"`, `region "us-east", outside the allowed regions eu-west`, true},
 		{`"allowed_regions":"eu-west","decision":"allow","endpoint_region":"eu"`, "outside", true},
 		{`"allowed_regions":"eu-west,eu","decision":"allow","endpoint_region":"eu-west,eu"`, "outside", true},
 		{`"allowed_regions":"eu-west","decision":"allow"`, "outside", true},
-		{`"allowed_regions":"eu-west","decision":"maybe"`, "neither allow nor deny", true},
+		{`"allowed_regions":"eu-west","decision":"maybe"`, "other than allow or deny", true},
 		{`"allowed_regions":"eu-west","count":"-1","decision":"deny"`, "no number", true},
 		{`"allowed_regions":"eu-west","count":"18446744073709551616","decision":"deny"`, "no number", true},
-		{`"count":"4","decision":"allow","endpoint_region":"us-east"`, "where 4 calls was allowed to go", false},
+		{`"count":"4","decision":"allow","endpoint_region":"us-east"`, "data residency of 4 calls", false},
 		{`"allowed_regions":"eu-west","decision":"\u0061llow","endpoint_region":"eu\u002dwest"`, "", false},
 	} {
 		hash := Genesis(domain, service)
@@ -290,15 +290,15 @@ func TestPages(t *testing.T) {
 		seq   uint64
 		want  string
 	}{
-		{"none", nil, 0, "there is no report"},
+		{"none", nil, 0, "no reports found"},
 		{"the last is missing", []*Report{page(1, 4), page(5, 8)}, 9, "there is no further report"},
 		{"one is missing", []*Report{page(1, 4), page(9, 10)}, 9, "go on at 5"},
 		{"in another order", []*Report{page(5, 8), page(1, 4)}, 1, "go on at 9"},
-		{"one too many", []*Report{page(1, 10), page(5, 10)}, 5, "a page too many"},
+		{"one too many", []*Report{page(1, 10), page(5, 10)}, 5, "an extra page"},
 		{"another nonce", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.Nonce = "n-2" })}, 9, "nonce"},
 		{"another chain", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.Service = "web" })}, 9, "chain"},
-		{"a page of another history", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.FirstPrev = r.LastHash })}, 9, "does not continue"},
-		{"a head that falls", []*Report{with(page(1, 8), func(r *Report) { r.Head.Seq = 11 }), page(9, 10)}, 9, "the page before had 11"},
+		{"a page of another history", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.FirstPrev = r.LastHash })}, 9, "does not link"},
+		{"a head that falls", []*Report{with(page(1, 8), func(r *Report) { r.Head.Seq = 11 }), page(9, 10)}, 9, "the previous page had 11"},
 	} {
 		var pages []Page
 		for _, r := range tc.pages {
@@ -311,17 +311,17 @@ func TestPages(t *testing.T) {
 		}
 	}
 	empty := verify(t, Options{}, sign(with(page(0, 0), func(r *Report) { r.FromUnix = 1 })))
-	if empty.Entries != 0 || !strings.Contains(strings.Join(empty.NotProvable, "\n"), "there is none in the range") {
+	if empty.Entries != 0 || !strings.Contains(strings.Join(empty.NotProvable, "\n"), "the requested range is empty") {
 		t.Errorf("%+v", empty)
 	}
 	older := with(page(5, 10), func(r *Report) { r.Older = &Older{4, hex.EncodeToString(hashes[4][:]), "segments/checkout"} })
 	got = verify(t, Options{}, sign(older))
-	if got.Older == nil || !strings.Contains(strings.Join(got.NotProvable, "\n"), "up to entry 4: it moved to segment files, segments/checkout") {
+	if got.Older == nil || !strings.Contains(strings.Join(got.NotProvable, "\n"), "up to entry 4: they are archived in segment files (segments/checkout") {
 		t.Errorf("%+v", got)
 	}
 	older.Older.LastHash = older.LastHash
 	if _, err := Verify([]Page{sign(older)}, Options{Key: public}); err == nil || !strings.Contains(err.Error(), "first_prev is") {
-		t.Errorf("an older part that the first entry does not continue: %v", err)
+		t.Errorf("an older part that the first entry does not link: %v", err)
 	}
 }
 
@@ -357,14 +357,14 @@ func TestSeen(t *testing.T) {
 		want string // of the error; else of what was checked or is not provable
 		bad  bool
 	}{
-		{"the same again", upTo(10), false, "it continues entry 10", false},
-		{"a longer one", later(upTo(20)), false, "it continues entry 10", false},
-		{"what came after", later(from(11, 20)), false, "it continues entry 10", false},
-		{"it overlaps", later(from(9, 20)), false, "it continues entry 10", false},
+		{"the same again", upTo(10), false, "continues from the saved checkpoint at entry 10", false},
+		{"a longer one", later(upTo(20)), false, "continues from the saved checkpoint at entry 10", false},
+		{"what came after", later(from(11, 20)), false, "continues from the saved checkpoint at entry 10", false},
+		{"it overlaps", later(from(9, 20)), false, "continues from the saved checkpoint at entry 10", false},
 		{"a gap", later(from(12, 20)), false, "fetch with --from-seq 11", true},
 		{"a gap that is accepted", later(from(12, 20)), true, "entries 11 to 11", false},
-		{"a cut tail", later(upTo(9)), false, "the tail was cut", true},
-		{"an older report", upTo(9), false, "an older report played again", true},
+		{"a cut tail", later(upTo(9)), false, "the log was truncated", true},
+		{"an older report", upTo(9), false, "a replay of an older report", true},
 		{"rewritten to the same length", later(fork(1, 10)), false, "history was rewritten", true},
 		{"rewritten and longer", later(fork(1, 20)), false, "history was rewritten", true},
 		{"rewritten, only what came after", later(fork(11, 20)), false, "history was rewritten", true},
@@ -393,7 +393,7 @@ func TestSeen(t *testing.T) {
 	back.Entries, back.LastSeq, back.ToUnix, back.NextSeq = back.Entries[:5], 5, 1, 0
 	back.LastHash, back.Gaps = hex.EncodeToString(hashes[5][:]), 2
 	got := verify(t, Options{Seen: &seen}, sign(back))
-	if got.Now != seen || !strings.Contains(strings.Join(got.NotProvable, "\n"), "still continues entry 10") {
+	if got.Now != seen || !strings.Contains(strings.Join(got.NotProvable, "\n"), "still includes the saved checkpoint at entry 10") {
 		t.Errorf("%+v", got)
 	}
 }

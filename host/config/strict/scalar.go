@@ -22,23 +22,11 @@ func (v Value) String(into *string, check func(string) error) {
 	}
 	if check != nil {
 		if err := check(text); err != nil {
-			v.Refuse("%s", reason(err))
+			v.Refuse("%s", err)
 			return
 		}
 	}
 	*into = text
-}
-
-// reason is an error in the words of this package: what host/limits says is
-// allowed goes into brackets.
-func reason(err error) string {
-	text := err.Error()
-	for _, begins := range []string{": allowed are ", ": allowed is "} {
-		if what, allowed, ok := strings.Cut(text, begins); ok {
-			return what + " (allowed: " + allowed + ")"
-		}
-	}
-	return text
 }
 
 // Bool reads true or false.
@@ -105,7 +93,7 @@ func (v Value) Any() any { return v.any(0) }
 
 func (v Value) any(depth int) any {
 	if depth > maxDepth {
-		v.Refuse("lies deeper than %d levels", maxDepth)
+		v.Refuse("is nested deeper than %d levels", maxDepth)
 		return nil
 	}
 	switch v.node.Kind {
@@ -129,7 +117,7 @@ func (v Value) any(depth int) any {
 	case "!!int", "!!float":
 		var f float64
 		if err := v.node.Decode(&f); err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
-			v.Refuse("is %s (allowed: numbers that JSON has)", limits.Quote(v.node.Value))
+			v.Refuse("is %s (allowed: valid JSON numbers)", limits.Quote(v.node.Value))
 			return nil
 		}
 		return f

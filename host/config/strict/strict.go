@@ -74,7 +74,7 @@ func Load(name string) ([]byte, error) {
 		return nil, errors.New("is not a regular file")
 	}
 	if info.Size() > MaxBytes {
-		return nil, fmt.Errorf("has %d bytes: allowed are at most %d", info.Size(), MaxBytes)
+		return nil, fmt.Errorf("is too large: %d bytes, maximum %d", info.Size(), MaxBytes)
 	}
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -117,14 +117,14 @@ var atLine = regexp.MustCompile(`^line (\d+): `)
 
 func (r *reader) parse(text []byte) (root Value, ok bool) {
 	if len(text) > MaxBytes {
-		r.add(1, 1, "", "has %d bytes: allowed are at most %d", len(text), MaxBytes)
+		r.add(1, 1, "", "is too large: %d bytes, maximum %d", len(text), MaxBytes)
 		return root, false
 	}
 	var doc yaml.Node
 	decoder := yaml.NewDecoder(strings.NewReader(string(text)))
 	switch err := decoder.Decode(&doc); {
 	case errors.Is(err, io.EOF):
-		r.add(1, 1, "", "is empty: allowed is a mapping of settings")
+		r.add(1, 1, "", "is empty; expected a mapping of settings")
 		return root, false
 	case err != nil:
 		said := strings.TrimPrefix(err.Error(), "yaml: ")
@@ -133,11 +133,11 @@ func (r *reader) parse(text []byte) (root Value, ok bool) {
 			said = strings.TrimPrefix(said, m[0])
 			_, _ = fmt.Sscan(m[1], &line)
 		}
-		r.add(line, 1, "", "is not YAML: %s", said)
+		r.add(line, 1, "", "is not valid YAML: %s", said)
 		return root, false
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		r.add(1, 1, "", "has more than one document: allowed is one")
+		r.add(1, 1, "", "must contain only one YAML document")
 		return root, false
 	}
 	return Value{r: r, node: doc.Content[0]}, true
@@ -183,7 +183,7 @@ func (v Value) Fields(fields Fields, required ...string) {
 		case !known:
 			key.Refuse("is not a setting (allowed: %s)", fields)
 		case seen[word]:
-			key.Refuse("is there a second time (allowed: once)")
+			key.Refuse("is specified twice")
 		default:
 			read(value)
 		}
@@ -191,7 +191,7 @@ func (v Value) Fields(fields Fields, required ...string) {
 	})
 	for _, word := range required {
 		if !seen[word] {
-			v.child(word).Refuse("is missing (it is required)")
+			v.child(word).Refuse("is required")
 		}
 	}
 }
@@ -209,7 +209,7 @@ func (v Value) Entries(most int, read func(key string, value Value)) {
 	seen := map[string]bool{}
 	v.each(func(key Value, word string, value Value) {
 		if seen[word] {
-			key.Refuse("is there a second time (allowed: once)")
+			key.Refuse("is specified twice")
 			return
 		}
 		seen[word] = true
@@ -239,7 +239,7 @@ func (v Value) each(read func(key Value, word string, value Value)) {
 		if keyNode.Kind != yaml.ScalarNode || !key.plain() {
 			if keyNode.Kind != yaml.ScalarNode {
 				key.path = v.path
-				key.Refuse("has a key that is no word")
+				key.Refuse("has a non-scalar key")
 			}
 			continue
 		}
@@ -271,7 +271,7 @@ func (v Value) is(kind yaml.Kind, what string) bool {
 func (v Value) plain() bool {
 	switch {
 	case v.node.Kind == yaml.AliasNode, v.node.Anchor != "":
-		v.Refuse("has an anchor or an alias (allowed: values written out)")
+		v.Refuse("has an anchor or an alias (allowed: literal values)")
 	case v.node.Style&yaml.TaggedStyle != 0:
 		v.Refuse("has the tag %s (allowed: values without tags)", limits.Quote(v.node.Tag))
 	default:

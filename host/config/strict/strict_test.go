@@ -28,7 +28,7 @@ func TestProblemsAreInTheDocumentsOrder(t *testing.T) {
 		}, "e")
 		late.Refuse("is judged last")
 	})
-	want := `f:1:1: e: is missing (it is required)
+	want := `f:1:1: e: is required
 f:1:4: a: is judged last
 f:2:4: b: is "70" (allowed: 1 to 64)
 f:3:4: c: is "5" (allowed: 1s to 1h30m, with a unit)

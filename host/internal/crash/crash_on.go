@@ -20,7 +20,7 @@ var armed = sync.OnceValue(func() *fuse {
 	if found {
 		var err error
 		if n, err = strconv.Atoi(count); err != nil || n < 1 {
-			panic("crash: DONA_CRASH_POINT=" + os.Getenv("DONA_CRASH_POINT") + ": the number of the hit is 1 or more")
+			panic("crash: DONA_CRASH_POINT=" + os.Getenv("DONA_CRASH_POINT") + ": the hit count must be at least 1")
 		}
 	}
 	return &fuse{name: name, left: n, stops: stops}

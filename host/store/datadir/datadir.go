@@ -39,7 +39,7 @@ func Prepare(dir string) error {
 		return refuse("data directory %s is not a directory", dir)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return refuse("data directory %s has mode %04o, others than its owner must have no access: chmod 700 %s", dir, mode, dir)
+		return refuse("data directory %s has mode %04o but must be accessible only to its owner: chmod 700 %s", dir, mode, dir)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func CheckFile(path string) error {
 		return refuse("%s is not a regular file", path)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return refuse("%s has mode %04o, others than its owner must have no access: chmod 600 %s", path, mode, path)
+		return refuse("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", path, mode, path)
 	}
 	return nil
 }

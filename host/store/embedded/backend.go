@@ -102,7 +102,7 @@ func (b *backend) Info() store.Info {
 	case b.closed != nil:
 		info.State = b.closed.Error()
 	case b.failed != nil:
-		info.State = b.failed.Error() + "; writes are refused until it is cured, reads go on"
+		info.State = b.failed.Error() + "; writes are rejected until this is fixed, reads still work"
 	default:
 		info.State = "ready"
 	}

@@ -17,7 +17,7 @@ import (
 // after the backup was made is issued again with other content.
 const restoreGap = 1 << 32
 
-var errInMemory = errors.New("store: one that is kept in memory has no backup")
+var errInMemory = errors.New("store: an in-memory store cannot be backed up")
 
 func (f *file) backup(w io.Writer) error {
 	return f.db.View(func(tx *bbolt.Tx) error {
@@ -46,7 +46,7 @@ func Restore(dir string, backup io.Reader) error {
 		if err != nil {
 			return fmt.Errorf("store: restore: %w", err)
 		}
-		return refuse("%s exists; move it away before restoring a backup in its place", path)
+		return refuse("%s exists; move it elsewhere before restoring a backup", path)
 	}
 	fresh := filepath.Join(dir, freshName)
 	defer os.Remove(fresh) // is not there any more when all went well

@@ -166,7 +166,7 @@ func TestOpenRefuses(t *testing.T) {
 				}))
 			}
 			must(t, db.Close())
-		}, "not one of this program"},
+		}, "not a Dodona store"},
 		{"newer format", func(t *testing.T, path string) {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 			must(t, err)
@@ -174,7 +174,7 @@ func TestOpenRefuses(t *testing.T) {
 				return tx.Bucket([]byte("meta")).Put([]byte("format"), []byte{0, 0, 0, 2})
 			}))
 			must(t, db.Close())
-		}, "has format 2, this program knows format 1"},
+		}, "has format 2, but this version supports format 1"},
 		{"missing entry", func(t *testing.T, path string) {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 			must(t, err)
@@ -182,7 +182,7 @@ func TestOpenRefuses(t *testing.T) {
 				return tx.Bucket([]byte("records")).Delete([]byte("key/399"))
 			}))
 			must(t, db.Close())
-		}, "entries that are not"},
+		}, "entries that do not match"},
 		{"loose file", func(t *testing.T, path string) { must(t, os.Chmod(path, 0o640)) }, "chmod 600"},
 		{"loose directory", func(t *testing.T, path string) { must(t, os.Chmod(filepath.Dir(path), 0o750)) }, "chmod 700"},
 		{"directory in its place", func(t *testing.T, path string) {

@@ -27,7 +27,7 @@ func (b *backend) takeBack(t *ticket, changed *dirty, err error) {
 	failed.err = err
 	close(failed.done)
 	if b.failed == nil {
-		b.log.Error("store: writes are refused until the disk takes them again", "error", err)
+		b.log.Error("store: rejecting writes until the disk is writable again", "error", err)
 	}
 	b.failed = err
 	b.notify()
@@ -37,7 +37,7 @@ func (b *backend) takeBack(t *ticket, changed *dirty, err error) {
 func (b *backend) cured() {
 	if b.failed != nil {
 		b.failed = nil
-		b.log.Info("store: writes work again")
+		b.log.Info("store: writes have resumed")
 	}
 }
 
@@ -50,7 +50,7 @@ func (b *backend) fail(t *ticket, err error) {
 	close(t.done)
 	b.next.err = b.closed
 	close(b.next.done)
-	b.log.Error("store: closed, because the disk broke its promise", "error", err)
+	b.log.Error("store: closed after an unrecoverable disk error", "error", err)
 	b.notify()
 	if b.fatal != nil {
 		go b.fatal(err) // it may close the store, which waits for this goroutine

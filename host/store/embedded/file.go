@@ -62,7 +62,7 @@ func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) 
 	id := tx.ID()
 	if err := tx.Commit(); err != nil {
 		if f.took(id) {
-			return nil, fmt.Errorf("store: %s: head half written: %w", f.db.Path(), err)
+			return nil, fmt.Errorf("store: %s: partially written header: %w", f.db.Path(), err)
 		}
 		return nil, classify(err)
 	}
@@ -264,7 +264,7 @@ func (w *writer) trim(log string, seq uint64) error {
 	key := logEntryKey(log, seq)
 	_, sum, err := unseal(kindLog, key, w.logs.Get(key))
 	if err != nil {
-		return fmt.Errorf("store: log %s: entry %d, to be trimmed: %w", log, seq, err)
+		return fmt.Errorf("store: log %s: trim entry %d: %w", log, seq, err)
 	}
 	w.gone(kindLog, sum)
 	const page, depth = 4096, 6

@@ -69,7 +69,7 @@ func seal(kind byte, key, rest []byte) (value []byte, sum uint32) {
 // unseal checks a value read from disk and returns its rest, not copied.
 func unseal(kind byte, key, value []byte) (rest []byte, sum uint32, err error) {
 	if len(value) < 4 {
-		return nil, 0, fmt.Errorf("entry %.64q is cut off", key)
+		return nil, 0, fmt.Errorf("entry %.64q is truncated", key)
 	}
 	sum = checksum(kind, key, value[4:])
 	if sum != binary.BigEndian.Uint32(value) {
@@ -161,7 +161,7 @@ func (h head) rest() []byte {
 
 func parseHead(rest []byte) (h head, err error) {
 	if len(rest) != headLen {
-		return h, fmt.Errorf("head has %d bytes, %d are right", len(rest), headLen)
+		return h, fmt.Errorf("header has %d bytes, expected %d", len(rest), headLen)
 	}
 	copy(h.id[:], rest)
 	n := func(i int) uint64 { return binary.BigEndian.Uint64(rest[16+8*i:]) }

@@ -42,21 +42,21 @@ type loader struct {
 func (l *loader) all(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil || string(meta.Get(keyProgram)) != programName {
-		return fmt.Errorf("is a bbolt file, but not one of this program")
+		return fmt.Errorf("is a bbolt file, but not a Dodona store")
 	}
 	format := meta.Get(keyFormat)
 	if len(format) != 4 {
-		return fmt.Errorf("has no format number")
+		return fmt.Errorf("has no format version")
 	}
 	if n := binary.BigEndian.Uint32(format); n != Format {
-		return fmt.Errorf("has format %d, this program knows format %d: use the program that wrote it, or a newer one", n, Format)
+		return fmt.Errorf("has format %d, but this version supports format %d; use the version that wrote it, or a newer one", n, Format)
 	}
 	rest, _, err := unseal(kindHead, keyHead, meta.Get(keyHead))
 	if err == nil {
 		l.head, err = parseHead(rest)
 	}
 	if err != nil {
-		return fmt.Errorf("head: %w", err)
+		return fmt.Errorf("header: %w", err)
 	}
 	for _, b := range []struct {
 		name []byte
@@ -85,14 +85,14 @@ func (l *loader) all(tx *bbolt.Tx) error {
 		}
 	}
 	if l.entries != l.head.entries || l.digest != l.head.digest {
-		return fmt.Errorf("holds %d entries that are not the %d of its head", l.entries, l.head.entries)
+		return fmt.Errorf("contains %d entries that do not match the %d recorded in its header", l.entries, l.head.entries)
 	}
 	return nil
 }
 
 func (l *loader) record(key, rest []byte) error {
 	if len(rest) < 8 {
-		return fmt.Errorf("record %.64q is cut off", key)
+		return fmt.Errorf("record %.64q is truncated", key)
 	}
 	value := append([]byte{}, rest[8:]...)
 	l.state.records.put(l.edit, string(key), store.Record{Value: value, Version: binary.BigEndian.Uint64(rest)})
@@ -102,7 +102,7 @@ func (l *loader) record(key, rest []byte) error {
 func (l *loader) index(key, _ []byte) error {
 	k, ok := parseIndexKey(key)
 	if !ok {
-		return fmt.Errorf("entry %.64q does not parse", key)
+		return fmt.Errorf("entry %.64q is malformed", key)
 	}
 	l.state.members.put(l.edit, memberKey{k.index, k.member}, k.score)
 	l.state.scores.put(l.edit, k, struct{}{})

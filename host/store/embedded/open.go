@@ -74,7 +74,7 @@ func damaged(path string, err error) error {
 	if errors.Is(err, store.ErrRefused) {
 		return err
 	}
-	return refuse("%s: %w; nothing was changed: put a backup in its place, or move it away to begin anew", path, err)
+	return refuse("%s: %w; nothing was changed: restore a backup, or move the file elsewhere to start with an empty store", path, err)
 }
 
 func boltOptions() *bbolt.Options {

@@ -39,7 +39,7 @@ func verify(path string) error {
 		return err
 	}
 	if head.pages > uint64(v.size)/uint64(v.page) {
-		return fmt.Errorf("is truncated: has %d bytes, its head tells of %d pages of %d", v.size, head.pages, v.page)
+		return fmt.Errorf("is truncated: has %d bytes, but its meta page records %d pages of %d bytes", v.size, head.pages, v.page)
 	}
 	v.pages = head.pages
 	return v.tree(head.root, nil, nil, 0)
@@ -84,18 +84,18 @@ func (v *verifier) heads() (boltHead, error) {
 	}
 	first, err := parseBoltHead(buf)
 	if err != nil {
-		return boltHead{}, fmt.Errorf("first head: %w", err)
+		return boltHead{}, fmt.Errorf("first meta page: %w", err)
 	}
 	v.page = int(native.Uint32(buf[pageHeader+8:]))
 	if v.page < 1024 || v.page > 1<<16 || v.page&(v.page-1) != 0 {
-		return boltHead{}, fmt.Errorf("has pages of %d bytes", v.page)
+		return boltHead{}, fmt.Errorf("has an invalid page size of %d bytes", v.page)
 	}
 	if _, err := v.file.ReadAt(buf, int64(v.page)); err != nil {
 		return boltHead{}, v.unread(err)
 	}
 	second, err := parseBoltHead(buf)
 	if err != nil {
-		return boltHead{}, fmt.Errorf("second head: %w", err)
+		return boltHead{}, fmt.Errorf("second meta page: %w", err)
 	}
 	newer, older := first, second
 	if second.txid > first.txid {
@@ -104,10 +104,10 @@ func (v *verifier) heads() (boltHead, error) {
 	// 2 apart: the first commit to a backup, where bbolt puts the newer head
 	// first whatever its number is, may replace that one.
 	if gap := newer.txid - older.txid; gap != 1 && gap != 2 {
-		return boltHead{}, fmt.Errorf("has heads of commits %d and %d, which do not follow one another", older.txid, newer.txid)
+		return boltHead{}, fmt.Errorf("has meta pages for non-consecutive commits %d and %d", older.txid, newer.txid)
 	}
 	if newer.freelist != noFreelist {
-		return boltHead{}, fmt.Errorf("keeps a list of free pages, which this program does not")
+		return boltHead{}, fmt.Errorf("has a persisted freelist, which Dodona never writes")
 	}
 	return newer, nil
 }
@@ -125,7 +125,7 @@ func parseBoltHead(buf []byte) (h boltHead, err error) {
 		return h, fmt.Errorf("is not a bbolt file")
 	}
 	if n := native.Uint32(m[4:]); n != boltVersion {
-		return h, fmt.Errorf("has version %d of bbolt's format, this program knows version %d", n, boltVersion)
+		return h, fmt.Errorf("has bbolt format version %d, expected %d", n, boltVersion)
 	}
 	sum := fnv.New64a()
 	_, _ = sum.Write(m[:metaSize-8])
@@ -155,21 +155,21 @@ func (v *verifier) tree(id uint64, from, to []byte, depth int) error {
 func (v *verifier) read(id uint64) ([]byte, error) {
 	buf := make([]byte, v.page)
 	if id < 2 || id >= v.pages {
-		return nil, fmt.Errorf("is outside of the file's pages")
+		return nil, fmt.Errorf("is out of range")
 	}
 	if _, err := v.file.ReadAt(buf, int64(id)*int64(v.page)); err != nil {
 		return nil, v.unread(err)
 	}
 	if native.Uint64(buf) != id {
-		return nil, fmt.Errorf("says it is page %d", native.Uint64(buf))
+		return nil, fmt.Errorf("has the wrong page ID %d", native.Uint64(buf))
 	}
 	overflow := uint64(native.Uint32(buf[12:]))
 	if overflow >= v.pages-id {
-		return nil, fmt.Errorf("runs over the end of the file's pages")
+		return nil, fmt.Errorf("extends beyond the last page")
 	}
 	for n := id; n <= id+overflow; n++ {
 		if v.seen[n] {
-			return nil, fmt.Errorf("is in use twice")
+			return nil, fmt.Errorf("is referenced twice")
 		}
 		v.seen[n] = true
 	}
@@ -214,7 +214,7 @@ func (v *verifier) content(buf []byte, from, to []byte, depth int) error {
 			pos, ksize = int(native.Uint32(e)), int(native.Uint32(e[4:]))
 		}
 		if at+pos != end || ksize == 0 || ksize > len(buf)-end || vsize > len(buf)-end-ksize {
-			return fmt.Errorf("entry %d is not where it should be", i)
+			return fmt.Errorf("entry %d has an invalid offset", i)
 		}
 		key, value := buf[end:end+ksize], buf[end+ksize:end+ksize+vsize]
 		end += ksize + vsize
@@ -252,20 +252,20 @@ func (v *verifier) content(buf []byte, from, to []byte, depth int) error {
 // bucket checks the entry of a bucket and what is in it.
 func (v *verifier) bucket(value []byte) error {
 	if len(value) < bucketSize {
-		return fmt.Errorf("is cut off")
+		return fmt.Errorf("is truncated")
 	}
 	if root := native.Uint64(value); root != 0 {
 		if len(value) != bucketSize {
-			return fmt.Errorf("has pages of its own and entries beside them")
+			return fmt.Errorf("has both a root page and inline entries")
 		}
 		return v.tree(root, nil, nil, 0)
 	}
 	if len(value) < bucketSize+pageHeader {
-		return fmt.Errorf("is cut off")
+		return fmt.Errorf("is truncated")
 	}
 	page := value[bucketSize:]
 	if native.Uint32(page[12:]) != 0 {
-		return fmt.Errorf("runs over its end")
+		return fmt.Errorf("extends beyond its end")
 	}
 	return v.content(page, nil, nil, -1)
 }

@@ -80,7 +80,7 @@ func (b *backend) drop(l *link, err error) {
 		l.close()
 	}
 	if fresh && !errors.Is(err, store.ErrClosed) {
-		b.log.Warn("the store cannot be used", "server", b.o.Target.String(), "reason", err)
+		b.log.Warn("the store is unavailable", "server", b.o.Target.String(), "reason", err)
 	}
 }
 
@@ -112,7 +112,7 @@ func (b *backend) up(l *link, s *server, sub *redis.PubSub) {
 	if b.o.Replicas > 0 {
 		b.loops.Go(func() { b.confirm(l) })
 	}
-	b.log.Info("the store can be used", "server", l.addr, "run_id", l.runID, "generation", s.found.Generation, "revision", s.found.Revision, "durability", l.durability)
+	b.log.Info("the store is available", "server", l.addr, "run_id", l.runID, "generation", s.found.Generation, "revision", s.found.Revision, "durability", l.durability)
 	b.engine.NotifyAll()
 }
 
@@ -170,7 +170,7 @@ func (b *backend) Admit(d store.Durability) error {
 		return nil
 	}
 	if n := l.online.Load(); d == store.Hard && n < int64(b.o.Replicas) {
-		return fmt.Errorf("%w: hard writes wait for %d replicas (store.redis.replicas), %d are connected: start them, or lower the number", store.ErrUnavailable, b.o.Replicas, n)
+		return fmt.Errorf("%w: durable writes require %d replicas (store.redis.replicas), %d are connected; start the replicas or lower the setting", store.ErrUnavailable, b.o.Replicas, n)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (b *backend) Now() time.Time { return b.clock.now() }
 func (b *backend) Info() store.Info {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	info := store.Info{Backend: "redis", ID: b.lastID, State: "ready", Durability: "not durable: the server is not there"}
+	info := store.Info{Backend: "redis", ID: b.lastID, State: "ready", Durability: "not durable: the server is unavailable"}
 	if b.link == nil {
 		info.State = stateOf(b.why.err)
 		return info
@@ -197,7 +197,7 @@ func (b *backend) Info() store.Info {
 	info.Durability, info.Kept, info.First = b.link.durability, b.link.kept, b.link.first
 	info.Adoption = b.link.adoption
 	if n := b.link.online.Load(); n < int64(b.o.Replicas) {
-		info.State = fmt.Sprintf("hard writes are refused: they wait for %d replicas, %d are connected; soft ones and reads go on", b.o.Replicas, n)
+		info.State = fmt.Sprintf("durable writes are rejected: they require %d replicas, %d are connected; reads and best-effort writes still work", b.o.Replicas, n)
 	}
 	return info
 }
@@ -229,7 +229,7 @@ func (b *backend) Close() error {
 	defer b.memory.close()
 	defer b.finder.close()
 	if err := b.memory.save(b.seenNow()); err != nil {
-		return fmt.Errorf("store: remember what was seen of the server: %w", err)
+		return fmt.Errorf("store: save the Redis checkpoint: %w", err)
 	}
 	return nil
 }
@@ -252,11 +252,11 @@ func (b *backend) seenNow() seen {
 func (b *backend) heed(l *link, before seen, r reply, revision uint64) error {
 	switch r.status {
 	case "GENERATION":
-		err := fmt.Errorf("%w: the server's generation record is gone, or another; it is being looked at", store.ErrForeign)
+		err := fmt.Errorf("%w: the server's generation record is missing or has changed; revalidating", store.ErrForeign)
 		b.lost(l, err)
 		return err
 	case "MASTER":
-		err := fmt.Errorf("%w: another server has taken over; it is being looked at", store.ErrUnavailable)
+		err := fmt.Errorf("%w: another server has taken over; revalidating", store.ErrUnavailable)
 		b.lost(l, err)
 		return err
 	case "BUSY", "FENCED":
@@ -273,7 +273,7 @@ func (b *backend) heed(l *link, before seen, r reply, revision uint64) error {
 		return errMoved
 	}
 	if before.ID == l.id && r.revision < before.Revision {
-		err := fmt.Errorf("%w: the server is at revision %d, this host has seen %d; it is being looked at", store.ErrForeign, r.revision, before.Revision)
+		err := fmt.Errorf("%w: the server is at revision %d, but this host has seen %d; revalidating", store.ErrForeign, r.revision, before.Revision)
 		b.lost(l, err)
 		return err
 	}
@@ -292,7 +292,7 @@ func (b *backend) call(fn func(ctx context.Context) error) error {
 		select {
 		case b.calls <- struct{}{}:
 		case <-timer.C:
-			return fmt.Errorf("%w: %d calls to the server are under way, and none ends", store.ErrUnavailable, maxCalls)
+			return fmt.Errorf("%w: %d calls to the server are in flight and none is completing", store.ErrUnavailable, maxCalls)
 		}
 	}
 	defer func() { <-b.calls }()

@@ -364,8 +364,8 @@ func TestDurabilityInWords(t *testing.T) {
 		want     string
 	}{
 		{redistest.Safe, "durable"},
-		{[]string{"appendonly", "yes", "appendfsync", "everysec"}, "not durable: appendfsync of the server is everysec"},
-		{nil, "not durable: the server keeps no append-only file"},
+		{[]string{"appendonly", "yes", "appendfsync", "everysec"}, "not durable: appendfsync is everysec"},
+		{nil, "not durable: the append-only file is disabled"},
 		{append([]string{"user", "default on nopass ~* &* +@all -config"}, redistest.Safe...), "not durable: cannot be verified"},
 	} {
 		server := redistest.Start(t, tt.settings...)
@@ -380,7 +380,7 @@ func TestDurabilityInWords(t *testing.T) {
 	s := open(t, o)
 	server.Do("CONFIG", "SET", "appendfsync", "no")
 	redistest.Await(t, "a change of appendfsync is told", func() bool {
-		return strings.HasPrefix(s.Info().Durability, "not durable: appendfsync of the server is no")
+		return strings.HasPrefix(s.Info().Durability, "not durable: appendfsync is no")
 	})
 }
 
@@ -392,8 +392,8 @@ func TestDurabilityOfAMaster(t *testing.T) {
 	o.Replicas, o.Probe = 1, 20*time.Millisecond
 	s := open(t, o)
 	for _, tt := range []struct{ setting, value, want string }{
-		{"", "", "not durable: the server keeps no append-only file"},
-		{"appendonly", "yes", "not durable: appendfsync of the server is everysec"},
+		{"", "", "not durable: the append-only file is disabled"},
+		{"appendonly", "yes", "not durable: appendfsync is everysec"},
 		{"appendfsync", "always", "durable"},
 	} {
 		if tt.setting != "" {
@@ -503,7 +503,7 @@ func TestReasons(t *testing.T) {
 		o := fast(options(t, url(server), newCluster()))
 		s, err := redis.Open(ctx, o)
 		must(t, err)
-		expect(t, put(s, store.Soft, "k", "v"), store.ErrUnavailable, "wants a password")
+		expect(t, put(s, store.Soft, "k", "v"), store.ErrUnavailable, "requires a password")
 		must(t, s.Close())
 		file := filepath.Join(t.TempDir(), "password")
 		must(t, os.WriteFile(file, []byte("falsch\n"), 0o600))
@@ -512,7 +512,7 @@ func TestReasons(t *testing.T) {
 		must(t, err)
 		defer s.Close()
 		err = put(s, store.Soft, "k", "v")
-		expect(t, err, store.ErrUnavailable, "does not know this user with this password")
+		expect(t, err, store.ErrUnavailable, "rejected the username or password")
 		if strings.Contains(err.Error(), "falsch") {
 			t.Errorf("the error tells the password: %v", err)
 		}
@@ -574,7 +574,7 @@ func TestReasons(t *testing.T) {
 		defer c.Close()
 		ended := make(chan error, 1)
 		go func() { ended <- c.Eval(ctx, "while true do end", nil).Err() }()
-		redistest.Await(t, "the server is busy", func() bool { return strings.Contains(state(s), "busy with somebody's script") })
+		redistest.Await(t, "the server is busy", func() bool { return strings.Contains(state(s), "busy running a script") })
 		expect(t, put(s, store.Soft, "k", "v"), store.ErrUnavailable, "SCRIPT KILL")
 		server.Do("SCRIPT", "KILL")
 		if err := <-ended; err == nil {
@@ -597,7 +597,7 @@ func TestReasons(t *testing.T) {
 		// It takes seconds to load these, and says so from time to time.
 		server.Set("key-load-delay", "200")
 		server.Restart()
-		redistest.Await(t, "the server is loading", func() bool { return strings.Contains(state(s), "loading its data; wait") })
+		redistest.Await(t, "the server is loading", func() bool { return strings.Contains(state(s), "loading its data; retry later") })
 		redistest.Await(t, "it has loaded", func() bool { v, err := get(s, "k"); return err == nil && v == "v" })
 	})
 	t.Run("misconf", func(t *testing.T) {
@@ -623,7 +623,7 @@ func TestReasons(t *testing.T) {
 		s, err := redis.Open(ctx, o)
 		must(t, err)
 		defer s.Close()
-		expect(t, put(s, store.Soft, "k", "v"), store.ErrUnavailable, "nobody listens")
+		expect(t, put(s, store.Soft, "k", "v"), store.ErrUnavailable, "cannot connect to the server")
 		server.Restart()
 		redistest.Await(t, "a store that was opened without its server is ready", func() bool { return state(s) == "ready" })
 		must(t, put(s, store.Hard, "k", "v"))

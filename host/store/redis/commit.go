@@ -12,7 +12,7 @@ import (
 )
 
 // errLost is the end of a hard write that a fail-over took back.
-var errLost = fmt.Errorf("%w: the write was lost in a fail-over before it was confirmed; nothing of it is left: try again", store.ErrUnavailable)
+var errLost = fmt.Errorf("%w: the unconfirmed write was lost in a failover and had no effect; try again", store.ErrUnavailable)
 
 // commit is one union on its way.
 type commit struct {
@@ -38,7 +38,7 @@ func (b *backend) Commit(ctx context.Context, u *store.Union) (store.Outcome, er
 		l, err := b.await(ctx, c.deadline)
 		if err != nil {
 			if last != nil {
-				err = fmt.Errorf("%w; before that: %w", err, last)
+				err = fmt.Errorf("%w; previous error: %w", err, last)
 			}
 			return store.Outcome{}, c.fail(err)
 		}
@@ -147,7 +147,7 @@ func (b *backend) applied(ctx context.Context, l *link, seq uint64) (applied, ba
 		return 0, 0, r, err
 	}
 	if len(r.rest) < 2 {
-		return 0, 0, r, fmt.Errorf("%w: the server's answer is too short", store.ErrUnavailable)
+		return 0, 0, r, fmt.Errorf("%w: the server's response is too short", store.ErrUnavailable)
 	}
 	applied, err = number(r.rest[0])
 	if err == nil {
@@ -205,7 +205,7 @@ func (c *commit) fill(l *link) {
 // fresh reads a conflict's records and heads.
 func (c *commit) fresh(r reply) (*store.Answer, error) {
 	a := &store.Answer{Revision: r.revision, Records: make(map[string]store.Record), Heads: make(map[string]uint64)}
-	bad := fmt.Errorf("%w: the server's answer to a commit does not parse", store.ErrUnavailable)
+	bad := fmt.Errorf("%w: malformed commit response from the server", store.ErrUnavailable)
 	if len(r.rest) < 2 {
 		return nil, bad
 	}

@@ -109,7 +109,7 @@ func (b *backend) confirmOnce(l *link) error {
 			n, err = wait.Int64()
 			return err
 		}
-		return errors.New("the server does not keep the script that it was sent")
+		return errors.New("the server did not cache the loaded script")
 	})
 	if err != nil {
 		b.trouble(l, err)
@@ -120,7 +120,7 @@ func (b *backend) confirmOnce(l *link) error {
 	}
 	if n < int64(b.o.Replicas) {
 		b.poke()
-		return fmt.Errorf("%w: %d of %d have it", errShort, n, b.o.Replicas)
+		return fmt.Errorf("%w: %d of %d confirmed", errShort, n, b.o.Replicas)
 	}
 	l.confirmed.Store(max(l.confirmed.Load(), r.hard))
 	b.mu.Lock()
@@ -162,7 +162,7 @@ func (l *link) wait(ctx context.Context, r *round, within time.Duration) error {
 	case <-l.gone:
 		return errMoved
 	case <-timer.C:
-		return fmt.Errorf("%w: the replicas' confirmation takes too long", store.ErrUnavailable)
+		return fmt.Errorf("%w: timed out waiting for replica confirmation", store.ErrUnavailable)
 	}
 }
 
@@ -175,7 +175,7 @@ func (b *backend) durable(ctx context.Context, l *link, r *round, seq uint64) er
 		if err == nil || err == ctx.Err() { //nolint:errorlint // the engine compares it
 			return err
 		}
-		unknown := fmt.Errorf("%w: the write is on the master and not confirmed: %w; the same request again is applied once", store.ErrUnknown, err)
+		unknown := fmt.Errorf("%w: the write reached the master but is not confirmed: %w; it is safe to retry the same request", store.ErrUnknown, err)
 		if errors.Is(err, errShort) || !time.Now().Before(deadline) {
 			return unknown
 		}
@@ -215,7 +215,7 @@ func (b *backend) follow(ctx context.Context, seq uint64, deadline time.Time) (*
 func (b *backend) shown(ctx context.Context, l *link, r *round) error {
 	err := l.wait(ctx, r, b.patience())
 	if errors.Is(err, errShort) {
-		return fmt.Errorf("%w: what was read is not confirmed by the replicas, so it is not shown: %w", store.ErrUnavailable, err)
+		return fmt.Errorf("%w: cannot return data that is not confirmed by the replicas: %w", store.ErrUnavailable, err)
 	}
 	return err
 }

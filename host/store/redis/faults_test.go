@@ -71,7 +71,7 @@ func (l *load) failed(t *testing.T, err error) {
 		l.refused++
 	}
 	l.mu.Unlock()
-	if errors.Is(err, store.ErrForeign) && !strings.Contains(err.Error(), "being looked at") {
+	if errors.Is(err, store.ErrForeign) && !strings.Contains(err.Error(), "revalidating") {
 		t.Errorf("good data is taken for foreign: %v", err)
 	}
 	time.Sleep(10 * time.Millisecond)

@@ -163,7 +163,7 @@ func (s *sentinels) find(ctx context.Context) (place, error) {
 		}
 	}
 	if best.epoch < 0 {
-		return place{}, fmt.Errorf("%w: no Sentinel names the master %s: %w", store.ErrUnavailable, s.o.Target.Master, errors.Join(errs...))
+		return place{}, fmt.Errorf("%w: no Sentinel returned an address for master %s: %w", store.ErrUnavailable, s.o.Target.Master, errors.Join(errs...))
 	}
 	return best.place, nil
 }
@@ -196,7 +196,7 @@ func (n *nodes) find(ctx context.Context) (place, error) {
 		}
 		errs = append(errs, fmt.Errorf("node %s: %w", addr, explain(err)))
 	}
-	return place{}, fmt.Errorf("%w: no node of the Cluster names the master of our keys: %w", store.ErrUnavailable, errors.Join(errs...))
+	return place{}, fmt.Errorf("%w: no Cluster node returned the master for the store's slot: %w", store.ErrUnavailable, errors.Join(errs...))
 }
 
 func (n *nodes) ask(ctx context.Context, addr string) (place, error) {
@@ -219,7 +219,7 @@ func (n *nodes) ask(ctx context.Context, addr string) (place, error) {
 			return place{addr: reached(r.Nodes[0].Addr, addr), replicas: len(r.Nodes) - 1}, nil
 		}
 	}
-	return place{}, fmt.Errorf("nobody has slot %d", slot)
+	return place{}, fmt.Errorf("slot %d is unassigned", slot)
 }
 
 // reached is the address of a node as a node that was asked at from tells it. One that

@@ -76,27 +76,27 @@ func judge(s seen, f found, runID string) (verdict, string, error) {
 	case f.Damaged != "":
 		return foreign, f.Damaged, nil
 	case !f.Exists && f.Remains:
-		return foreign, "its generation record is missing, but not all of its data", nil
+		return foreign, "its generation record is missing, but other data remains", nil
 	case !f.Exists && none:
 		return create, "", nil
 	case !f.Exists:
 		return foreign, "it is empty: " + known, nil
 	case f.Format > Format:
-		return foreign, "", fmt.Errorf("%w: the server's data has format %d, this program knows up to %d: use a newer program", store.ErrRefused, f.Format, Format)
+		return foreign, "", fmt.Errorf("%w: the server's data has format %d, but this version supports up to %d; upgrade dona-host", store.ErrRefused, f.Format, Format)
 	case f.Format == 0 || f.Generation == 0 || f.ID == "":
-		return foreign, "its generation record is damaged", nil
+		return foreign, "its generation record is corrupt", nil
 	case none:
 		// Nothing to compare with.
 	case f.Generation < s.Generation:
-		return foreign, fmt.Sprintf("it is of generation %d at revision %d: %s", f.Generation, f.Revision, known), nil
+		return foreign, fmt.Sprintf("it is at generation %d, revision %d: %s", f.Generation, f.Revision, known), nil
 	case f.Generation == s.Generation && f.ID != s.ID:
-		return foreign, fmt.Sprintf("its generation %d has id %s, %s knows %s", f.Generation, f.ID, who, s.ID), nil
+		return foreign, fmt.Sprintf("its generation %d has id %s, but %s expects %s", f.Generation, f.ID, who, s.ID), nil
 	case f.Generation > s.Generation && f.Revision <= s.Revision:
-		return foreign, fmt.Sprintf("it is of generation %d, but at revision %d only: %s", f.Generation, f.Revision, known), nil
+		return foreign, fmt.Sprintf("it is at generation %d, but only at revision %d: %s", f.Generation, f.Revision, known), nil
 	case f.Generation > s.Generation:
 		// Somebody adopted it.
 	case f.Hard < s.Hard:
-		return foreign, fmt.Sprintf("its newest hard revision is %d, %s has seen %d confirmed: it was rewound", f.Hard, who, s.Hard), nil
+		return foreign, fmt.Sprintf("its latest durable revision is %d, but %s has seen %d confirmed: it was rewound", f.Hard, who, s.Hard), nil
 	case f.Revision < s.Revision && (f.Master == runID || s.Durable):
 		return foreign, fmt.Sprintf("it is at revision %d: %s; it was rewound", f.Revision, known), nil
 	}

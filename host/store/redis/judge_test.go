@@ -41,7 +41,7 @@ func TestJudge(t *testing.T) {
 		{"an older generation", known, with(func(f *found) { f.Generation, f.ID = 1, "g1" }), "run1", foreign, "of generation 1"},
 		{"another history", known, with(func(f *found) { f.ID = "x" }), "run1", foreign, "has id x"},
 		{"adopted by another host", known, with(func(f *found) { f.Generation, f.ID, f.Revision, f.Hard = 3, "g3", 101, 0 }), "run1", join, ""},
-		{"a later generation that is behind", known, with(func(f *found) { f.Generation, f.ID, f.Revision = 3, "g3", 100 }), "run1", foreign, "at revision 100 only"},
+		{"a later generation that is behind", known, with(func(f *found) { f.Generation, f.ID, f.Revision = 3, "g3", 100 }), "run1", foreign, "only at revision 100"},
 		{"damaged", known, with(func(f *found) { f.Damaged = "field x is y" }), "run1", foreign, "field x is y"},
 		{"empty, as another host noted, a new host", seen{}, found{Missed: known}, "run1", foreign, "empty: another host has seen generation 2 up to revision 100"},
 		{"rewound, as another host noted, a new host", seen{}, with(func(f *found) { f.Missed, f.Hard = known, 80 }), "run1", foreign, "another host has seen 90 confirmed"},
@@ -56,7 +56,7 @@ func TestJudge(t *testing.T) {
 		}
 	}
 	_, _, err := judge(known, with(func(f *found) { f.Format = 2 }), "run1")
-	if !errors.Is(err, store.ErrRefused) || !strings.Contains(err.Error(), "format 2, this program knows up to 1") {
+	if !errors.Is(err, store.ErrRefused) || !strings.Contains(err.Error(), "format 2, but this version supports up to 1") {
 		t.Errorf("a newer format: %v", err)
 	}
 }

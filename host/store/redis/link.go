@@ -18,7 +18,7 @@ import (
 
 // errMoved means that a connection reached another server than the one that was
 // checked. The next look finds out which.
-var errMoved = fmt.Errorf("%w: another server answers at the address than before; it is being checked", store.ErrUnavailable)
+var errMoved = fmt.Errorf("%w: the server at this address has changed; revalidating", store.ErrUnavailable)
 
 // link is one server whose data was recognised. Each connection of it is to that
 // very server, or is not made; when the server or the generation changes, there
@@ -131,11 +131,11 @@ func (b *backend) inspect(ctx context.Context, c redis.Cmdable) (s server, err e
 		return s, err
 	}
 	if s.runID = infoField(info.Val(), "run_id"); s.runID == "" || len(s.runID) > 40 {
-		return s, fmt.Errorf("%w: the server tells no run id of up to 40 digits, so a restart of it cannot be seen", store.ErrRefused)
+		return s, fmt.Errorf("%w: the server does not report a run_id of at most 40 characters, so restarts cannot be detected", store.ErrRefused)
 	}
 	v := infoField(info.Val(), "redis_version")
 	if major, minor := versionOf(v); major < 6 || major == 6 && minor < 2 {
-		return s, fmt.Errorf("%w: the server is Redis %.32q: 6.2 is the oldest that can be used", store.ErrRefused, v)
+		return s, fmt.Errorf("%w: the server is Redis %.32q; 6.2 or later is required", store.ErrRefused, v)
 	}
 	if err := replication.Err(); err != nil {
 		return s, err
@@ -209,7 +209,7 @@ func (s *server) settings(config *redis.MapStringStringCmd, memory, persistence 
 		s.appendOnly = map[string]string{"1": "yes", "0": "no"}[infoField(persistence.Val(), "aof_enabled")]
 	}
 	if s.eviction != "noeviction" {
-		return fmt.Errorf("%w: the server's maxmemory-policy is %.32q, so it may throw our keys away: set it to noeviction", store.ErrRefused, s.eviction)
+		return fmt.Errorf("%w: the server's maxmemory-policy is %.32q, so it may evict store keys; set it to noeviction", store.ErrRefused, s.eviction)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func (b *backend) inspectData(ctx context.Context, c redis.Cmdable) (f found, er
 		f.Exists, f.raw = true, text
 		s, ok := parseState(text)
 		if !ok {
-			f.Damaged = fmt.Sprintf("field state of its generation record %s has %d bytes that do not parse", b.keys.meta, len(text))
+			f.Damaged = fmt.Sprintf("field state of its generation record %s is malformed (%d bytes)", b.keys.meta, len(text))
 		}
 		f.ID, f.Master, f.Revision, f.Hard, f.Confirmed, f.Clock = s.id, s.runID, s.revision, s.hard, s.confirmed, s.clock
 	}
@@ -268,7 +268,7 @@ func (b *backend) inspectData(ctx context.Context, c redis.Cmdable) (f found, er
 	if text != "" {
 		f.rawMissed = text
 		if err := json.Unmarshal([]byte(text), &f.Missed); err != nil || f.Missed.Generation >= maxNumber || f.Missed.Revision >= maxNumber {
-			f.Damaged = fmt.Sprintf("field missed of its generation record %s does not parse", b.keys.meta)
+			f.Damaged = fmt.Sprintf("field missed of its generation record %s is malformed", b.keys.meta)
 			f.Missed = seen{}
 		}
 	}
@@ -288,25 +288,25 @@ func (o *Options) durability(p place, s *server) (words string, durable bool) {
 	alone := o.Target.Kind == Standalone
 	also := "" // a master that is back before it was replaced is what its replicas copy
 	if !alone {
-		also = " on all replicas, when it is back before a fail-over"
+		also = " (on all replicas too, if it restarts before a failover)"
 	}
 	switch {
 	case s.appendOnly == "":
-		return not + "cannot be verified: the server does not tell whether it keeps an append-only file", false
+		return not + "cannot be verified: the server does not report whether the append-only file is enabled", false
 	case s.appendOnly != "yes":
-		return not + "the server keeps no append-only file (appendonly is no), a crash of it loses what is newer than its last snapshot" + also, false
+		return not + "the append-only file is disabled (appendonly is no), so a Redis crash loses writes since the last snapshot" + also, false
 	case s.fsync == "":
-		return not + "cannot be verified: the user may not read appendfsync with CONFIG GET", false
+		return not + "cannot be verified: CONFIG GET is disabled or denied, so appendfsync is unknown", false
 	case s.fsync != "always":
-		return not + fmt.Sprintf("appendfsync of the server is %.16s, a crash of its machine loses the newest writes%s; set it to always", s.fsync, also), false
+		return not + fmt.Sprintf("appendfsync is %.16s, so a machine crash loses the latest writes%s; set it to always", s.fsync, also), false
 	case alone:
 		return "durable", true
 	case o.Replicas == 0:
-		return not + "store.redis.replicas is 0, hard writes do not wait for a replica and a fail-over loses them", false
+		return not + "store.redis.replicas is 0, so writes do not wait for a replica and a failover can lose them", false
 	case p.replicas > o.Replicas:
-		return not + fmt.Sprintf("hard writes wait for %d of %d replicas (store.redis.replicas), a fail-over to another one loses them", o.Replicas, p.replicas), false
+		return not + fmt.Sprintf("writes wait for %d of %d replicas (store.redis.replicas), so a failover to another replica can lose them", o.Replicas, p.replicas), false
 	case p.replicas < 0:
-		return not + "cannot be verified: it is not known how many replicas there are", false
+		return not + "cannot be verified: the number of replicas is unknown", false
 	}
 	return "durable", false
 }

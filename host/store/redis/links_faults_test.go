@@ -446,10 +446,10 @@ func TestTunnel(t *testing.T) {
 		name, want string
 		fault      func()
 	}{
-		{"dead", "nobody listens", u.kill},
-		{"of another authority", "certificate does not hold", func() { u.present(strangerCert, strangerKey) }},
-		{"for another name", "certificate does not hold", func() { u.present(nameCert, nameKey) }},
-		{"expired", "certificate does not hold", func() { u.present(oldCert, oldKey) }},
+		{"dead", "cannot connect to the server", u.kill},
+		{"of another authority", "certificate failed verification", func() { u.present(strangerCert, strangerKey) }},
+		{"for another name", "certificate failed verification", func() { u.present(nameCert, nameKey) }},
+		{"expired", "certificate failed verification", func() { u.present(oldCert, oldKey) }},
 	} {
 		tt.fault()
 		redistest.Await(t, tt.name+": the store says so", func() bool { return strings.Contains(state(s), tt.want) })

@@ -70,7 +70,7 @@ func (m *memory) load() (seen, error) {
 		return seen{}, err
 	}
 	if info.Size() > 64<<10 {
-		return refuse("%s is not the file where this host remembers its store: it has %d bytes", m.name, info.Size())
+		return refuse("%s is not a valid Redis checkpoint file (%d bytes)", m.name, info.Size())
 	}
 	text, err := os.ReadFile(m.name)
 	if err != nil {
@@ -80,13 +80,13 @@ func (m *memory) load() (seen, error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&f); err != nil {
-		return refuse("%s does not parse: %w; remove it only if the server's data is known to be right", m.name, err)
+		return refuse("cannot parse %s: %w; remove it only if you are sure that the server's data is correct", m.name, err)
 	}
 	if f.Format > memoryFormat {
-		return refuse("%s has format %d, this program knows up to %d: use a newer program", m.name, f.Format, memoryFormat)
+		return refuse("%s has format %d, but this version supports up to %d; upgrade dona-host", m.name, f.Format, memoryFormat)
 	}
 	if f.Format < 1 || f.Cluster != m.cluster || f.Seen.Generation == 0 || f.Seen.ID == "" {
-		return refuse("%s does not say what this host has seen of %s; remove it only if the server's data is known to be right", m.name, m.cluster)
+		return refuse("%s has no valid checkpoint for %s; remove it only if you are sure that the server's data is correct", m.name, m.cluster)
 	}
 	m.last = f.Seen
 	return f.Seen, nil

@@ -91,7 +91,7 @@ func parseAnswer(q *store.Query, r reply) (*store.Answer, error) {
 			lists[i], _ = r.rest[i].([]any)
 		}
 		if len(lists[i]) != want {
-			return nil, fmt.Errorf("%w: list %d of the server's answer has %d items, %d were asked for", store.ErrUnavailable, i, len(lists[i]), want)
+			return nil, fmt.Errorf("%w: list %d in the server's response has %d items, expected %d", store.ErrUnavailable, i, len(lists[i]), want)
 		}
 	}
 	var err error
@@ -121,14 +121,14 @@ func parseAnswer(q *store.Query, r reply) (*store.Answer, error) {
 func parseEntries(v any) ([]store.Entry, error) {
 	list, ok := v.([]any)
 	if !ok || len(list)%2 != 0 {
-		return nil, fmt.Errorf("%w: the server's answer to a scan does not parse", store.ErrUnavailable)
+		return nil, fmt.Errorf("%w: malformed scan response from the server", store.ErrUnavailable)
 	}
 	entries := make([]store.Entry, 0, len(list)/2)
 	for i := 0; i < len(list); i += 2 {
 		member, ok := list[i].(string)
 		score, err := number(list[i+1])
 		if !ok || err != nil {
-			return nil, fmt.Errorf("%w: a member of an index on the server has the score %.32v", store.ErrForeign, list[i+1])
+			return nil, fmt.Errorf("%w: an index member on the server has the invalid score %.32v", store.ErrForeign, list[i+1])
 		}
 		entries = append(entries, store.Entry{Member: member, Score: score})
 	}
@@ -139,11 +139,11 @@ func parseEntries(v any) ([]store.Entry, error) {
 func parseLog(v any) ([]store.LogEntry, error) {
 	list, ok := v.([]any)
 	if !ok {
-		return nil, fmt.Errorf("%w: the server's answer to a log does not parse", store.ErrUnavailable)
+		return nil, fmt.Errorf("%w: malformed log response from the server", store.ErrUnavailable)
 	}
 	entries := make([]store.LogEntry, 0, len(list))
 	for _, v := range list {
-		bad := fmt.Errorf("%w: an entry of a log on the server does not parse: %.64v", store.ErrForeign, v)
+		bad := fmt.Errorf("%w: malformed log entry on the server: %.64v", store.ErrForeign, v)
 		pair, ok := v.([]any)
 		if !ok || len(pair) != 2 {
 			return nil, bad

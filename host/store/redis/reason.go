@@ -27,28 +27,28 @@ type fault struct {
 
 // faults are the server's errors that have a meaning of their own.
 var faults = []fault{
-	{"LOADING", store.ErrUnavailable, "the server is loading its data; wait", true, true},
-	{"BUSY ", store.ErrUnavailable, "the server is busy with somebody's script; wait, or end it with SCRIPT KILL", false, true},
-	{"MISCONF", store.ErrFull, "the server cannot write to its disk and takes no writes; give it space and see its log", false, false},
-	{"OOM", store.ErrFull, "the server has no memory left and takes no writes; raise its maxmemory", false, false},
-	{"NOAUTH", store.ErrUnavailable, "the server wants a password; name a file with it with store.redis.password_file", true, false},
-	{"WRONGPASS", store.ErrUnavailable, "the server does not know this user with this password; see the user in store and the file that store.redis.password_file names", true, false},
-	{"NOPERM", store.ErrUnavailable, "the server's ACL keeps a command or key of ours from our user; docs/operations.md lists what it needs", false, false},
-	{"READONLY", store.ErrUnavailable, "the server has become a replica; the new master is looked for", true, true},
-	{"MASTERDOWN", store.ErrUnavailable, "the server is a replica without a master; the new master is looked for", true, true},
-	{"NOREPLICAS", store.ErrUnavailable, "the server wants more replicas before it takes a write; leave its min-replicas-to-write at 0", false, false},
-	{"WRONGTYPE", store.ErrForeign, "a key of ours has another type, so another program writes it; see which keys begin with our tag", false, false},
-	{"LOGAHEAD", store.ErrForeign, "a log of ours has entries that its head does not count, so another program has changed our keys", false, false},
-	{"CLUSTERDOWN", store.ErrUnavailable, "the Cluster is down or does not serve our slot; wait for its fail-over", true, true},
-	{"MOVED", store.ErrUnavailable, "our slot has moved; its new master is looked for", true, true},
-	{"ASK", store.ErrUnavailable, "our slot is moving; wait", true, true},
-	{"TRYAGAIN", store.ErrUnavailable, "our slot is moving; wait", true, true},
-	{"UNBLOCKED", store.ErrUnavailable, "the server has become a replica while it was waited for; the new master is looked for", true, true},
-	{"ERR DB index is out of range", store.ErrUnavailable, "the server has no such database; see the number at the end of store, and its setting databases", true, false},
+	{"LOADING", store.ErrUnavailable, "the server is loading its data; retry later", true, true},
+	{"BUSY ", store.ErrUnavailable, "the server is busy running a script; wait, or stop it with SCRIPT KILL", false, true},
+	{"MISCONF", store.ErrFull, "the server cannot write to its disk and is rejecting writes; free disk space and check its log", false, false},
+	{"OOM", store.ErrFull, "the server is out of memory and is rejecting writes; raise its maxmemory", false, false},
+	{"NOAUTH", store.ErrUnavailable, "the server requires a password; set store.redis.password_file", true, false},
+	{"WRONGPASS", store.ErrUnavailable, "the server rejected the username or password; check the store URL and store.redis.password_file", true, false},
+	{"NOPERM", store.ErrUnavailable, "the server's ACL denies a required command or key; see docs/operations.md for the permissions", false, false},
+	{"READONLY", store.ErrUnavailable, "the server has become a replica; looking for the new master", true, true},
+	{"MASTERDOWN", store.ErrUnavailable, "the server is a replica without a master; looking for the new master", true, true},
+	{"NOREPLICAS", store.ErrUnavailable, "the server requires more replicas to accept writes; set its min-replicas-to-write to 0", false, false},
+	{"WRONGTYPE", store.ErrForeign, "a store key has the wrong type; check for other programs writing keys with the store's prefix", false, false},
+	{"LOGAHEAD", store.ErrForeign, "a log has entries beyond its head; another program has modified the store's keys", false, false},
+	{"CLUSTERDOWN", store.ErrUnavailable, "the Cluster is down or is not serving the store's slot; wait for the failover", true, true},
+	{"MOVED", store.ErrUnavailable, "the store's slot has moved; looking for its new master", true, true},
+	{"ASK", store.ErrUnavailable, "the store's slot is migrating; retry later", true, true},
+	{"TRYAGAIN", store.ErrUnavailable, "the store's slot is migrating; retry later", true, true},
+	{"UNBLOCKED", store.ErrUnavailable, "the server became a replica during a blocking call; looking for the new master", true, true},
+	{"ERR DB index is out of range", store.ErrUnavailable, "the server has no such database; check the number in the store URL and the server's databases setting", true, false},
 	{"ERR SELECT is not allowed in cluster mode", store.ErrUnavailable, "a Cluster has only database 0; use redis+cluster:// in store", true, false},
-	{"ERR max number of clients reached", store.ErrUnavailable, "the server has as many clients as its maxclients allows", true, false},
-	{"ERR unknown command", store.ErrUnavailable, "the server lacks a command that we need; at least Redis 6.2 is needed, and no command renamed", false, false},
-	{"ERR This instance has cluster support disabled", store.ErrUnavailable, "the server is not a node of a Cluster; use redis:// in store", true, false},
+	{"ERR max number of clients reached", store.ErrUnavailable, "the server has reached its maxclients limit", true, false},
+	{"ERR unknown command", store.ErrUnavailable, "the server lacks a required command; use Redis 6.2 or later and do not rename the commands that the store uses", false, false},
+	{"ERR This instance has cluster support disabled", store.ErrUnavailable, "the server is not a Cluster node; use redis:// in store", true, false},
 }
 
 // explain turns the error of a call into one of the store's, with what it means
@@ -69,11 +69,11 @@ func explain(err error) error {
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("%w: nobody listens at the server's address; start the server (%w)", store.ErrUnavailable, err)
+		return fmt.Errorf("%w: cannot connect to the server; check that it is running (%w)", store.ErrUnavailable, err)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &netErr) && netErr.Timeout():
-		return fmt.Errorf("%w: the server does not answer in time (%w)", store.ErrUnavailable, err)
+		return fmt.Errorf("%w: the request to the server timed out (%w)", store.ErrUnavailable, err)
 	case errors.Is(err, redis.ErrPoolTimeout), errors.Is(err, redis.ErrPoolExhausted):
-		return fmt.Errorf("%w: too many calls to the server are under way (%w)", store.ErrUnavailable, err)
+		return fmt.Errorf("%w: too many calls to the server are in flight (%w)", store.ErrUnavailable, err)
 	case errors.Is(err, redis.ErrClosed):
 		return fmt.Errorf("%w: the server has changed; try again", store.ErrUnavailable)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
@@ -89,9 +89,9 @@ func tlsTrouble(err error) string {
 	var header tls.RecordHeaderError
 	switch {
 	case errors.As(err, &cert):
-		return "the server's certificate does not hold; see store.redis.ca_file and store.redis.server_name"
+		return "the server's certificate failed verification; check store.redis.ca_file and store.redis.server_name"
 	case errors.As(err, &header):
-		return "the server does not speak TLS; use redis:// in store, or the server's TLS port"
+		return "the server is not using TLS; use redis:// in store, or the server's TLS port"
 	}
 	return ""
 }

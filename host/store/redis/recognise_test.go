@@ -146,7 +146,7 @@ func TestChangedKeys(t *testing.T) {
 		name, want string
 		do         func(prefix string)
 	}{
-		{"the heads are gone", "entries that its head does not count", func(p string) { server.Do("DEL", p+"heads") }},
+		{"the heads are gone", "entries beyond its head", func(p string) { server.Do("DEL", p+"heads") }},
 		{"an entry above the head", "l:audit", func(p string) { server.Do("XADD", p+"l:audit", "7-0", "p", "x") }},
 		{"a log of another type", "another type", func(p string) { server.Do("DEL", p+"l:audit"); server.Do("SET", p+"l:audit", "x") }},
 		{"a record of another type", "r:k is no string", func(p string) { server.Do("DEL", p+"r:k"); server.Do("LPUSH", p+"r:k", "x") }},
@@ -352,7 +352,7 @@ func TestUnknown(t *testing.T) {
 	proxy.Decide(nil)
 	proxy.Reset()
 	redistest.Await(t, "the server answers again", func() bool { return state(s) == "ready" })
-	redistest.Await(t, "the same request again", func() bool {
+	redistest.Await(t, "retry the same request", func() bool {
 		return s.Update(context.Background(), store.Hard, func(tx store.Tx) error {
 			r, err := tx.Get("k")
 			if err != nil || string(r.Value) == "new" {

@@ -86,10 +86,10 @@ func (o Options) withDefaults() (Options, error) {
 		o.Probe = 500 * time.Millisecond
 	}
 	if o.Replicas < 0 || o.Replicas > MaxReplicas {
-		return o, fmt.Errorf("%w: store.redis.replicas is %d: allowed are 0 to %d", store.ErrRefused, o.Replicas, MaxReplicas)
+		return o, fmt.Errorf("%[1]w: store.redis.replicas must be between 0 and %[3]d, got %[2]d", store.ErrRefused, o.Replicas, MaxReplicas)
 	}
 	if o.Dir == "" {
-		return o, fmt.Errorf("%w: data_dir is empty: a host has to remember what it has seen of the server", store.ErrRefused)
+		return o, fmt.Errorf("%w: data_dir is required to save the host's Redis checkpoint", store.ErrRefused)
 	}
 	return o, nil
 }
@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	b := &backend{
 		o: o, log: o.Logger, keys: keysOf(o.Target.Cluster), process: newToken(), memory: file, seen: seen,
 		clock: newClock(), calls: make(chan struct{}, maxCalls),
-		why:     &away{err: fmt.Errorf("%w: not looked at yet", store.ErrUnavailable), since: time.Now()},
+		why:     &away{err: fmt.Errorf("%w: not connected yet", store.ErrUnavailable), since: time.Now()},
 		changed: make(chan struct{}), poked: make(chan struct{}, 1), closing: make(chan struct{}),
 	}
 	b.field = "c:" + b.process
@@ -148,7 +148,7 @@ func (s *Store) Adopt(ctx context.Context, actor, reason string) error {
 }
 
 // ErrKnown means that the server holds what this host knows.
-var ErrKnown = errors.New("store: adopt: the server holds what this host knows; there is nothing to adopt")
+var ErrKnown = errors.New("store: adopt: the server is consistent with this host; there is nothing to adopt")
 
 // quiet keeps the client library from writing to stderr: what it has to say comes
 // with errors, too. The library has one log for the process.

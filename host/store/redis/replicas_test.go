@@ -48,7 +48,7 @@ func TestUnconfirmed(t *testing.T) {
 		})
 	}
 	var found string
-	redistest.Await(t, "the same request again", func() bool {
+	redistest.Await(t, "retry the same request", func() bool {
 		return s.Update(context.Background(), store.Hard, func(tx store.Tx) error {
 			r, err := tx.Get("k")
 			found = string(r.Value)

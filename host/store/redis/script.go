@@ -112,17 +112,17 @@ func parseReply(v any, err error) (reply, error) {
 		r.status = "OK"
 		for i, to := range r.numbers() {
 			if *to = number8(text, 8*i); *to >= 1<<53 {
-				return r, fmt.Errorf("number %d of the server's answer is %d", 1+i, *to)
+				return r, fmt.Errorf("number %d in the server's response has the invalid value %d", 1+i, *to)
 			}
 		}
 		return r, nil
 	}
 	list, ok := v.([]any)
 	if !ok || len(list) == 0 {
-		return reply{}, fmt.Errorf("the server's answer is %T, not a list", v)
+		return reply{}, fmt.Errorf("the server's response is %T, not a list", v)
 	}
 	if r.status, ok = list[0].(string); !ok {
-		return r, fmt.Errorf("the server's answer begins with %T", list[0])
+		return r, fmt.Errorf("the server's response begins with an unexpected %T", list[0])
 	}
 	if len(list) < 5 {
 		return r, nil
@@ -130,7 +130,7 @@ func parseReply(v any, err error) (reply, error) {
 	for i, to := range r.numbers() {
 		n, ok := list[1+i].(int64)
 		if !ok || n < 0 {
-			return r, fmt.Errorf("number %d of the server's answer is %v", 1+i, list[1+i])
+			return r, fmt.Errorf("number %d in the server's response has the invalid value %v", 1+i, list[1+i])
 		}
 		*to = uint64(n)
 	}
@@ -176,5 +176,5 @@ func number(v any) (uint64, error) {
 			return n, nil
 		}
 	}
-	return 0, fmt.Errorf("the server's answer has %v where a number belongs", v)
+	return 0, fmt.Errorf("expected a number in the server's response, got %v", v)
 }

@@ -30,10 +30,10 @@ func readSecret(key, name string) (string, error) {
 		return "", refuse("%w", err)
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxSecret {
-		return "", refuse("%s is not a file with a password of up to %d bytes", name, maxSecret)
+		return "", refuse("%s must be a regular file containing a password of at most %d bytes", name, maxSecret)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return "", refuse("%s has mode %04o, others than its owner must have no access: chmod 600 %s", name, mode, name)
+		return "", refuse("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", name, mode, name)
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -41,7 +41,7 @@ func readSecret(key, name string) (string, error) {
 	}
 	secret := strings.TrimRight(string(text), "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n\x00") {
-		return "", refuse("%s does not hold one line with a password", name)
+		return "", refuse("%s must contain exactly one line with the password", name)
 	}
 	return secret, nil
 }
@@ -61,7 +61,7 @@ func (t *Target) tls() (*tls.Config, error) {
 	}
 	c.RootCAs = x509.NewCertPool()
 	if !c.RootCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("store.redis.ca_file: %s holds no certificate in PEM", t.CAFile)
+		return nil, fmt.Errorf("store.redis.ca_file: %s contains no PEM certificate", t.CAFile)
 	}
 	return c, nil
 }

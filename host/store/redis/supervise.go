@@ -37,7 +37,7 @@ func (b *backend) supervise() {
 			saved = time.Now()
 			b.looking.Lock()
 			if err := b.memory.save(b.seenNow()); err != nil {
-				b.log.Error("cannot remember what was seen of the server", "file", b.memory.name, "error", err)
+				b.log.Error("cannot save the Redis checkpoint", "file", b.memory.name, "error", err)
 			}
 			b.looking.Unlock()
 		}
@@ -93,7 +93,7 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 		// Where nobody can be asked, the master that is there is kept.
 		if now, err := b.finder.find(ctx); err == nil {
 			if now.addr != l.addr {
-				return fmt.Errorf("%w: the master is at %s now", store.ErrUnavailable, now.addr)
+				return fmt.Errorf("%w: the master has moved to %s", store.ErrUnavailable, now.addr)
 			}
 			p = now
 		}
@@ -119,7 +119,7 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 }
 
 func foreignError(text string) error {
-	return fmt.Errorf("%w: %s; nothing was changed: bring its data back, or go on from it as it is with dona store adopt", store.ErrForeign, text)
+	return fmt.Errorf("%w: %s; nothing was changed: restore its data, or accept its current contents with dona store adopt", store.ErrForeign, text)
 }
 
 // reach finds the server and returns a client of it, which the caller closes.
@@ -196,7 +196,7 @@ func (b *backend) miss(ctx context.Context, c redis.Scripter, before seen, s *se
 		err = installScript.Run(ctx, c, []string{b.keys.meta}, s.found.raw, s.found.rawMissed, "missed", text).Err()
 	}
 	if err != nil {
-		b.log.Warn("cannot note on the server what it lacks", "error", explain(err))
+		b.log.Warn("cannot record the data loss on the server", "error", explain(err))
 	}
 }
 
@@ -212,7 +212,7 @@ func (b *backend) takeOver(ctx context.Context, c *redis.Client, s *server, befo
 	done, err := b.install(ctx, c, s, &state{id: f.ID, revision: revision, hard: f.Hard, confirmed: f.Confirmed, clock: f.Clock, skew: skew},
 		"kept", f.Revision, "first", revision+1)
 	if done {
-		b.log.Warn("a new master, or the old one after a restart: revisions go on above all that may have been given out", "run_id", s.runID, "kept", s.found.Revision, "revision", revision)
+		b.log.Warn("the master changed or restarted; skipping revisions that may already have been issued", "run_id", s.runID, "kept", s.found.Revision, "revision", revision)
 	}
 	return err
 }
@@ -228,7 +228,7 @@ func (b *backend) skew(ctx context.Context, c *redis.Client, clock uint64) (uint
 	}
 	skew := uint64(max(0, int64(clock)-now.UnixMicro()))
 	if skew > 2e6 {
-		b.log.Error("the new master's clock is behind the old one's: leases and dwell times go by the later one", "behind", time.Duration(skew)*time.Microsecond)
+		b.log.Error("the new master's clock is behind the old master's; leases and step durations use the later time", "behind", time.Duration(skew)*time.Microsecond)
 	}
 	return skew, nil
 }
@@ -262,7 +262,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	next := before.observe(s.found, l.durable)
 	if err := b.memory.save(next); err != nil {
 		l.close()
-		return fmt.Errorf("%w: cannot remember what was seen of the server: %w", store.ErrUnavailable, err)
+		return fmt.Errorf("%w: cannot save the Redis checkpoint: %w", store.ErrUnavailable, err)
 	}
 	sub, err := b.subscribe(ctx, l)
 	if err != nil {
@@ -302,7 +302,7 @@ func (b *backend) prune(ctx context.Context, l *link, clock uint64) {
 		return l.client.HDel(ctx, b.keys.meta, old...).Err()
 	})
 	if err != nil {
-		b.log.Warn("cannot remove what ended processes have left", "error", explain(err))
+		b.log.Warn("cannot clean up records of exited processes", "error", explain(err))
 	}
 }
 
@@ -320,12 +320,12 @@ const MaxReason = 4 << 10
 // adopt makes what a foreign server holds the store's data.
 func (b *backend) adopt(ctx context.Context, actor, reason string) error {
 	if reason == "" || len(reason) > MaxReason || !utf8.ValidString(reason) {
-		return fmt.Errorf("store: adopt: the reason has %d bytes: allowed are 1 to %d of UTF-8, which say why the data is given up", len(reason), MaxReason)
+		return fmt.Errorf("store: adopt: the reason must be 1 to %[2]d bytes of UTF-8, got %[1]d bytes", len(reason), MaxReason)
 	}
 	if err := b.look(ctx); err == nil {
 		return ErrKnown
 	} else if !errors.Is(err, store.ErrForeign) {
-		return fmt.Errorf("store: adopt: the server cannot be looked at: %w", err)
+		return fmt.Errorf("store: adopt: cannot inspect the server: %w", err)
 	}
 	if err := b.adoptFound(ctx, actor, reason); err != nil {
 		return err
@@ -371,8 +371,8 @@ func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 		return explain(err)
 	}
 	if !done {
-		return fmt.Errorf("%w: adopt: the generation record has changed meanwhile; look again", store.ErrUnavailable)
+		return fmt.Errorf("%w: adopt: the generation record changed concurrently; check the store's state again", store.ErrUnavailable)
 	}
-	b.log.Warn("adopted what the server holds", "generation", generation, "revision", revision, "was", text, "reason", reason)
+	b.log.Warn("adopted the server's current data", "generation", generation, "revision", revision, "was", text, "reason", reason)
 	return nil
 }

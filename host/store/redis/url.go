@@ -56,7 +56,7 @@ func ParseURL(text string) (Target, error) {
 	}
 	scheme, rest, ok := strings.Cut(text, "://")
 	if !ok {
-		return bad("is not a URL: allowed are %s", urlForms)
+		return bad("is not a URL; expected %s", urlForms)
 	}
 	t := Target{Cluster: "default"}
 	port := "6379"
@@ -67,40 +67,40 @@ func ParseURL(text string) (Target, error) {
 	case "+cluster":
 		t.Kind = Cluster
 	default:
-		return bad("scheme %.32q is not known: allowed are %s", scheme, urlForms)
+		return bad("unknown scheme %.32q; expected %s", scheme, urlForms)
 	}
 	t.TLS = strings.HasPrefix(scheme, "rediss")
 	if !strings.HasPrefix(scheme, "redis") {
-		return bad("scheme %.32q is not known: allowed are %s", scheme, urlForms)
+		return bad("unknown scheme %.32q; expected %s", scheme, urlForms)
 	}
 	if strings.ContainsAny(rest, "?#") {
-		return bad("has a query or a fragment: allowed are %s; the rest are settings below store.redis", urlForms)
+		return bad("must not have a query or a fragment; expected %s; set other options under store.redis", urlForms)
 	}
 	hosts, path, hasPath := strings.Cut(rest, "/")
 	if at := strings.LastIndexByte(hosts, '@'); at >= 0 {
 		user, _, password := strings.Cut(hosts[:at], ":")
 		if password {
-			return bad("has a password in it, where logs and process lists show it: write it to a file of mode 0600 and name that with store.redis.password_file")
+			return bad("must not contain a password, which logs and process lists would expose; put it in a file with mode 0600 and set store.redis.password_file")
 		}
 		if !name.MatchString(user) {
-			return bad("user is not a name of 1 to 128 letters, digits and ._-: allowed are %s", urlForms)
+			return bad("user must be 1 to 128 characters from letters, digits and ._-; expected %s", urlForms)
 		}
 		t.User, hosts = user, hosts[at+1:]
 	}
 	for _, host := range strings.Split(hosts, ",") {
 		addr, err := address(host, port)
 		if err != nil {
-			return bad("address %.64q %w: allowed are %s", host, err, urlForms)
+			return bad("address %.64q %w; expected %s", host, err, urlForms)
 		}
 		t.Addrs = append(t.Addrs, addr)
 	}
 	if t.Kind == Standalone && len(t.Addrs) != 1 {
-		return bad("has %d addresses: one server has one; allowed are %s", len(t.Addrs), urlForms)
+		return bad("has %d addresses, but a standalone server has only one; expected %s", len(t.Addrs), urlForms)
 	}
 	if t.Kind == Sentinel {
 		t.Master, path, hasPath = strings.Cut(path, "/")
 		if !name.MatchString(t.Master) {
-			return bad("master %.64q is not a name that Sentinels know: allowed are %s", t.Master, urlForms)
+			return bad("master %.64q is not a valid Sentinel master name; expected %s", t.Master, urlForms)
 		}
 	}
 	if !hasPath || path == "" {
@@ -108,10 +108,10 @@ func ParseURL(text string) (Target, error) {
 	}
 	db, err := strconv.Atoi(path)
 	if err != nil || db < 0 || db > 1<<20 {
-		return bad("database %.32q is not a number: allowed are %s", path, urlForms)
+		return bad("database %.32q is not a number; expected %s", path, urlForms)
 	}
 	if t.Kind == Cluster && db != 0 {
-		return bad("database %d: a Cluster has only 0", db)
+		return bad("database %d: a Cluster supports only database 0", db)
 	}
 	t.DB = db
 	return t, nil
@@ -129,7 +129,7 @@ func address(text, port string) (string, error) {
 		}
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
-		return "", errors.New("has no port of 1 to 65535")
+		return "", errors.New("must have a port between 1 and 65535")
 	}
 	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) || strings.Contains(host, "%") {
 		return "", errors.New("has no host name or IP address")
@@ -142,17 +142,17 @@ func address(text, port string) (string, error) {
 func (t *Target) Check() error {
 	switch {
 	case len(t.Addrs) == 0:
-		return fmt.Errorf("store: has no address: allowed are %s", urlForms)
+		return fmt.Errorf("store: has no address; expected %s", urlForms)
 	case !clusterName.MatchString(t.Cluster):
-		return fmt.Errorf("store.redis.cluster: is %.64q: allowed are 1 to 63 of a-z, 0-9 and -", t.Cluster)
+		return fmt.Errorf("store.redis.cluster: must be 1 to 63 characters from a-z, 0-9 and -, got %.64q", t.Cluster)
 	case !t.TLS && t.CAFile != "":
-		return errors.New("store.redis.ca_file: needs TLS: use rediss:// in store")
+		return errors.New("store.redis.ca_file: requires TLS; use rediss:// in store")
 	case !t.TLS && t.ServerName != "":
-		return errors.New("store.redis.server_name: needs TLS: use rediss:// in store")
+		return errors.New("store.redis.server_name: requires TLS; use rediss:// in store")
 	case t.User != "" && t.PasswordFile == "":
-		return fmt.Errorf("store.redis.password_file: is empty, but store names the user %.64q: name the file with its password", t.User)
+		return fmt.Errorf("store.redis.password_file: is required because the store URL specifies the user %.64q", t.User)
 	case t.SentinelPasswordFile != "" && t.Kind != Sentinel:
-		return errors.New("store.redis.sentinel_password_file: is set, but store names no Sentinels")
+		return errors.New("store.redis.sentinel_password_file: is set, but store is not a Sentinel URL")
 	}
 	if _, err := t.tls(); err != nil {
 		return err

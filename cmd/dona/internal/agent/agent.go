@@ -30,7 +30,7 @@ const maxSocketLen = 107
 // only its owner can write. A socket that an agent left behind is replaced.
 func Listen(path string) (net.Listener, error) {
 	if len(path) > maxSocketLen {
-		return nil, fmt.Errorf("its path has %d bytes: allowed are at most %d", len(path), maxSocketLen)
+		return nil, fmt.Errorf("path is too long: %d bytes, maximum %d", len(path), maxSocketLen)
 	}
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -41,7 +41,7 @@ func Listen(path string) (net.Listener, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("the folder %s has mode %04o, others than its owner must have no access: use one of its own, or chmod 700 %s", dir, mode, dir)
+		return nil, fmt.Errorf("directory %s has mode %04o but must be accessible only to its owner; use a dedicated directory or run chmod 700 %s", dir, mode, dir)
 	}
 	if err := makeWay(path); err != nil {
 		return nil, err
@@ -66,11 +66,11 @@ func makeWay(path string) error {
 		return err
 	}
 	if info.Mode().Type() != os.ModeSocket {
-		return errors.New("it is there and no socket; name another path")
+		return errors.New("path exists and is not a socket; choose another path")
 	}
 	if conn, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		_ = conn.Close()
-		return errors.New("an agent serves it already")
+		return errors.New("another agent is already listening on it")
 	}
 	return os.Remove(path)
 }
@@ -131,7 +131,7 @@ func (a *api) FetchX509SVID(_ *workload.X509SVIDRequest, stream workload.SpiffeW
 	return a.each(stream.Context(), func(s *identity.SVID) error {
 		certs, key, err := s.X509.MarshalRaw()
 		if err != nil {
-			return status.Error(codes.Internal, "the SVID cannot be written")
+			return status.Error(codes.Internal, "cannot encode the SVID")
 		}
 		return stream.Send(&workload.X509SVIDResponse{Svids: []*workload.X509SVID{
 			{SpiffeId: s.ID().String(), X509Svid: certs, X509SvidKey: key, Bundle: authorities(s)},
@@ -151,7 +151,7 @@ func (a *api) each(ctx context.Context, send func(*identity.SVID) error) error {
 	for {
 		s, changed := a.svid.Current()
 		if !time.Now().Before(s.Expires()) {
-			return status.Error(codes.PermissionDenied, "no identity issued: the SVID has expired, and no host has renewed it yet")
+			return status.Error(codes.PermissionDenied, "no identity issued: the SVID has expired and has not been renewed yet")
 		}
 		if err := send(s); err != nil {
 			return err
@@ -161,7 +161,7 @@ func (a *api) each(ctx context.Context, send func(*identity.SVID) error) error {
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
 		case <-a.stopping:
-			return status.Error(codes.Unavailable, "the agent stops")
+			return status.Error(codes.Unavailable, "the agent is shutting down")
 		}
 	}
 }

@@ -195,7 +195,7 @@ func TestListen(t *testing.T) {
 	path := socketPath(t)
 	listener, err := agent.Listen(path)
 	fatal(t, err)
-	if _, err := agent.Listen(path); err == nil || !strings.Contains(err.Error(), "serves it already") {
+	if _, err := agent.Listen(path); err == nil || !strings.Contains(err.Error(), "already listening") {
 		t.Errorf("a second agent: %v", err)
 	}
 	listener.(*net.UnixListener).SetUnlinkOnClose(false) // as one that is killed

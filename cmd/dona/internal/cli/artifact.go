@@ -20,9 +20,9 @@ func (a *app) artifactRegisterCommand() *cobra.Command {
 	var labels []string
 	cmd := &cobra.Command{
 		Use:   "register SERVICE --version VERSION --digest sha256:HEX",
-		Short: "Register a build for good; the same one again changes nothing",
-		Long: `Register a build for good. A version keeps the digest it was registered with:
-the same again changes nothing, another digest is refused.
+		Short: "Register an immutable build artifact",
+		Long: `Register an immutable build artifact. Registering a version again with the same digest
+has no effect; a different digest is rejected.
 
   dona artifact register checkout --version 1.4.2 \
     --digest "sha256:$(sha256sum checkout.tar | cut -d' ' -f1)" --uri oci://registry.example.com/checkout`,
@@ -48,9 +48,9 @@ the same again changes nothing, another digest is refused.
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.Version, "version", "", "its version")
-	fl.StringVar(&request.Digest, "digest", "", "sha256: and the hash of its bytes in hex")
-	fl.StringVar(&request.Uri, "uri", "", "where it can be found, without a password")
+	fl.StringVar(&request.Version, "version", "", "artifact version")
+	fl.StringVar(&request.Digest, "digest", "", "content digest, as sha256:HEX")
+	fl.StringVar(&request.Uri, "uri", "", "artifact location; must not contain a password")
 	fl.StringArrayVar(&labels, "label", nil, "NAME=VALUE; may be repeated")
 	return cmd
 }
@@ -64,10 +64,10 @@ func assignments(flag string, texts []string) (map[string]string, error) {
 	for _, text := range texts {
 		name, value, found := strings.Cut(text, "=")
 		if !found || name == "" {
-			return nil, usage("%s is %s: allowed is NAME=VALUE", flag, limits.Quote(text))
+			return nil, usage("%s must be NAME=VALUE, got %s", flag, limits.Quote(text))
 		}
 		if _, twice := out[name]; twice {
-			return nil, usage("%s names %s twice", flag, limits.Quote(name))
+			return nil, usage("%s specifies %s twice", flag, limits.Quote(name))
 		}
 		out[name] = value
 	}
@@ -77,7 +77,7 @@ func assignments(flag string, texts []string) (map[string]string, error) {
 func (a *app) artifactListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list SERVICE",
-		Short: "List the builds of a service, the newest first",
+		Short: "List the builds of a service, newest first",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -106,7 +106,7 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 	var config []string
 	cmd := &cobra.Command{
 		Use:   "create SERVICE --artifact VERSION --variant VARIANT",
-		Short: "Bind a build, a variant and a configuration under the next number",
+		Short: "Create a numbered release from a build, a variant and a configuration",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			request.Service = args[0]
@@ -132,16 +132,16 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.ArtifactId, "artifact", "", "version of the artifact, or its id")
-	fl.StringVar(&request.Variant, "variant", "", "the variant that its endpoints register with")
-	fl.StringArrayVar(&config, "set", nil, "NAME=VALUE of its configuration; may be repeated")
+	fl.StringVar(&request.ArtifactId, "artifact", "", "artifact version or ID")
+	fl.StringVar(&request.Variant, "variant", "", "variant that the release's endpoints register with")
+	fl.StringArrayVar(&config, "set", nil, "configuration entry, as NAME=VALUE; may be repeated")
 	return cmd
 }
 
 func (a *app) releaseListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list SERVICE",
-		Short: "List the releases of a service, the newest first",
+		Short: "List the releases of a service, newest first",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {

@@ -18,7 +18,7 @@ import (
 )
 
 func (a *app) attestCommand() *cobra.Command {
-	return group("attest", "Fetch signed reports of what happened, and verify them without a host",
+	return group("attest", "Fetch signed audit reports and verify them offline",
 		a.attestFetchCommand(), a.attestVerifyCommand(), a.attestSegmentsCommand())
 }
 
@@ -27,12 +27,11 @@ func (a *app) attestFetchCommand() *cobra.Command {
 	request := &donav1.AttestationRequest{}
 	cmd := &cobra.Command{
 		Use:   "fetch SERVICE --out DIR",
-		Short: "Write signed reports of a service's audit log to a folder",
-		Long: `Write signed reports of a service's audit log, or of the chains @host and @pool, to a
-folder, which must not be there yet. As many reports are fetched as the range needs.
-Each is asked for with a nonce that nobody could know, so that none can be an older
-one. Nothing is verified but that it is the answer to this question: that is what
-dona attest verify is for, with a key that comes from somewhere else than the host.
+		Short: "Write signed reports of a service's audit log to a directory",
+		Long: `Write signed reports of a service's audit log, or of the @host or @pool chain, to a new
+directory. A long range is split into several reports. Requests carry a random nonce to
+prevent replay. This command checks only that each report matches the request. To verify
+the reports, run dona attest verify with a key obtained independently of the host.
 
   dona attest fetch checkout --out june --from 2026-06-01T00:00:00Z --to 2026-06-30T23:59:59Z
   dona attest verify june --key attestation.pem`,
@@ -40,13 +39,13 @@ dona attest verify is for, with a key that comes from somewhere else than the ho
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			request.Service = args[0]
 			if err := limits.Service(request.Service); err != nil && request.Service != attest.HostChain && request.Service != attest.PoolChain {
-				return usage("SERVICE %v; or one of %s, %s", err, attest.HostChain, attest.PoolChain)
+				return usage("SERVICE %v; %s and %s are also accepted", err, attest.HostChain, attest.PoolChain)
 			}
 			if dir == "" {
-				return usage("--out is needed: the folder to write to, which must not be there yet")
+				return usage("--out is required: specify a new output directory")
 			}
 			if _, err := os.Lstat(dir); err == nil {
-				return usage("--out %s exists: name another folder, or move it away", limits.Quote(dir))
+				return usage("--out %s already exists; move it or choose another directory", limits.Quote(dir))
 			}
 			if request.FromUnix, err = instant("--from", from); err != nil {
 				return err
@@ -55,18 +54,18 @@ dona attest verify is for, with a key that comes from somewhere else than the ho
 				return err
 			}
 			if from != "" && request.FromSeq != 0 {
-				return usage("--from and --from-seq are two beginnings: name one")
+				return usage("--from and --from-seq are mutually exclusive")
 			}
 			request.Nonce = rand.Text()
 			return a.withHost(cmd.Context(), func(c *connection) error { return a.fetchAttestation(c, request, dir) })
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&dir, "out", "", "folder to write to, which must not be there yet")
-	fl.StringVar(&from, "from", "", "only entries from this time on, as 2026-06-01T00:00:00Z or unix seconds")
-	fl.StringVar(&to, "to", "", "only entries up to this time")
-	fl.Uint64Var(&request.FromSeq, "from-seq", 0, "only entries from this number on")
-	fl.Uint32Var(&request.MaxEntries, "max-entries", 0, "entries of one report (default as many as the host gives)")
+	fl.StringVar(&dir, "out", "", "output directory; must not exist")
+	fl.StringVar(&from, "from", "", "start time, as 2026-06-01T00:00:00Z or Unix seconds")
+	fl.StringVar(&to, "to", "", "end time, in the same format as --from")
+	fl.Uint64Var(&request.FromSeq, "from-seq", 0, "sequence number of the first entry")
+	fl.Uint32Var(&request.MaxEntries, "max-entries", 0, "maximum entries per report (default: the host's limit)")
 	return cmd
 }
 
@@ -80,7 +79,7 @@ func instant(flag, text string) (int64, error) {
 	}
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil || at.Unix() <= 0 {
-		return 0, usage("%s is %s: allowed are a time as 2026-06-01T00:00:00Z, and unix seconds", flag, limits.Quote(text))
+		return 0, usage("%s must be a time such as 2026-06-01T00:00:00Z or Unix seconds, got %s", flag, limits.Quote(text))
 	}
 	return at.Unix(), nil
 }
@@ -101,7 +100,7 @@ type fetched struct {
 // when it is whole.
 func (a *app) fetchAttestation(c *connection, request *donav1.AttestationRequest, dir string) error {
 	cannot := func(err error) error {
-		return failed("OUTPUT", "the reports cannot be written: %v", err)
+		return failed("OUTPUT", "cannot write the reports: %v", err)
 	}
 	tmp, err := os.MkdirTemp(filepath.Dir(filepath.Clean(dir)), "."+filepath.Base(filepath.Clean(dir))+".*") // 0700
 	if err != nil {
@@ -145,11 +144,11 @@ func (a *app) fetchAttestation(c *connection, request *donav1.AttestationRequest
 	if a.json {
 		return a.object(got)
 	}
-	what := "no entry"
+	what := "no entries"
 	if got.Entries > 0 {
 		what = fmt.Sprintf("entries %d to %d", got.FirstSeq, got.LastSeq)
 	}
-	return a.lines(fmt.Sprintf("wrote %s: %s of %s, in reports: %d, not verified yet", dir, what, got.Service, got.Reports),
+	return a.lines(fmt.Sprintf("wrote %s: %s of %s (reports: %d), not verified yet", dir, what, got.Service, got.Reports),
 		fmt.Sprintf("next: dona attest verify %s --key PEM", dir))
 }
 
@@ -164,11 +163,11 @@ func answers(reply *donav1.AttestationReply, request *donav1.AttestationRequest)
 	}
 	switch {
 	case r.Service != request.Service:
-		return bad("the report is not about %s", request.Service)
+		return bad("the report is not for %s", request.Service)
 	case r.Nonce != request.Nonce:
-		return bad("the report's nonce is not the one that it was asked for with: it is an older one")
+		return bad("the report's nonce does not match the request; it may be a replay")
 	case request.FromSeq != 0 && len(r.Entries) > 0 && r.FirstSeq != request.FromSeq, r.NextSeq != 0 && r.NextSeq <= request.FromSeq:
-		return bad("the report begins at entry %d and goes on at %d, asked was from %d", r.FirstSeq, r.NextSeq, request.FromSeq)
+		return bad("the report starts at entry %d and continues at %d, but entry %d was requested", r.FirstSeq, r.NextSeq, request.FromSeq)
 	}
 	return r, nil
 }
@@ -179,23 +178,22 @@ func (a *app) attestVerifyCommand() *cobra.Command {
 	var allowGap bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR --key PEM",
-		Short: "Verify fetched reports; needs no host",
-		Long: `Verify the reports of a folder. It needs no host. Checked are, in this order: the
-signature with a key that is pinned, the layout, the counts, that no number is
-missing, that each entry names the hash of the one before, each hash, and the head;
-then that they continue what was seen before, and that no call was allowed into a
-region that its rule does not allow. What was not provable is said.
+		Short: "Verify fetched reports offline",
+		Long: `Verify the reports in a directory, offline. The checks are, in order: the signature
+against a pinned key, the format, entry counts, sequence numbers, hash links, entry
+hashes, the chain head, continuity with the saved checkpoint, and that no call was
+allowed into a region that its rule forbids. The output lists what cannot be proved.
 
-The key is the public half that the host wrote at its first start, attestation.pem in
-its data directory. It is remembered, so it has to be named once for a trust domain;
-the newest entry seen of each chain is remembered, too.
+The public key is attestation.pem, which the host writes to its data directory at first
+startup. The key is saved, so you need --key only once per trust domain. The latest
+verified entry of each chain is saved as its checkpoint.
 
-It exits with 5 when something does not hold, and names the first bad entry.`,
+If verification fails, the command reports the first invalid entry and exits with 5.`,
 		Args: positional("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			pages, said, err := attest.ReadPages(os.DirFS(args[0]))
 			if err != nil {
-				return configuration("DIR %s cannot be read: %v; dona attest fetch writes such a folder", limits.Quote(args[0]), err)
+				return configuration("cannot read DIR %s: %v; create it with dona attest fetch", limits.Quote(args[0]), err)
 			}
 			o := attest.Options{Nonce: said, AllowGap: allowGap}
 			if cmd.Flags().Changed("nonce") {
@@ -216,9 +214,9 @@ It exits with 5 when something does not hold, and names the first bad entry.`,
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&keyFile, "key", "", "file with the signer's public key in PEM (default the one remembered for the trust domain)")
-	fl.StringVar(&nonce, "nonce", "", "that the reports must have (default the one in DIR that fetch has written)")
-	fl.BoolVar(&allowGap, "allow-gap", false, "accept reports that begin after what was seen before, or after the beginning")
+	fl.StringVar(&keyFile, "key", "", "PEM file with the signer's public key (default: the key saved for the trust domain)")
+	fl.StringVar(&nonce, "nonce", "", "expected nonce (default: the one that fetch wrote to DIR)")
+	fl.BoolVar(&allowGap, "allow-gap", false, "accept a gap between the reports and the saved checkpoint or the start of the chain")
 	memory.add(cmd)
 	return cmd
 }
@@ -230,15 +228,15 @@ type memoryFlags struct {
 }
 
 func (f *memoryFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.file, "memory", "", "file of the heads and keys seen before (default attest.json in the user's configuration directory)")
-	cmd.Flags().BoolVar(&f.none, "no-memory", false, "neither use nor change what is remembered")
+	cmd.Flags().StringVar(&f.file, "memory", "", "file of saved checkpoints and keys (default: attest.json in the user's configuration directory)")
+	cmd.Flags().BoolVar(&f.none, "no-memory", false, "do not read or update saved checkpoints and keys")
 }
 
 // open returns nil when nothing is to be remembered.
 func (f *memoryFlags) open() (*attest.Memory, error) {
 	if f.none {
 		if f.file != "" {
-			return nil, usage("--memory and --no-memory say opposite things: name one")
+			return nil, usage("--memory and --no-memory are mutually exclusive")
 		}
 		return nil, nil
 	}
@@ -246,7 +244,7 @@ func (f *memoryFlags) open() (*attest.Memory, error) {
 	if file == "" {
 		dir, err := os.UserConfigDir()
 		if err != nil {
-			return nil, configuration("there is no place to remember what was seen: %v; name a file with --memory, or say --no-memory", err)
+			return nil, configuration("cannot locate the checkpoint file: %v; use --memory FILE or --no-memory", err)
 		}
 		file = filepath.Join(dir, "dona", "attest.json")
 	}
@@ -270,7 +268,7 @@ func verifyPages(pages []attest.Page, o attest.Options, keyFile string, m *attes
 		}
 	}
 	if o.Key == nil {
-		return nil, usage("--key is needed: the signer's public key in PEM, from whom you trust; none is remembered for this trust domain, and the one beside the reports proves nothing")
+		return nil, usage("--key is required: no key is saved for this trust domain; get the signer's PEM public key from a trusted source, not from the report directory")
 	}
 	result, err := attest.Verify(pages, o)
 	if err != nil {
@@ -278,7 +276,7 @@ func verifyPages(pages []attest.Page, o attest.Options, keyFile string, m *attes
 	}
 	if m != nil {
 		if err := m.Remember(result, o.Key); err != nil {
-			return nil, failed("OUTPUT", "verified, but what was seen cannot be remembered: %v; name another file with --memory, or say --no-memory", err)
+			return nil, failed("OUTPUT", "verified, but cannot save the checkpoint: %v; use --memory with another file, or --no-memory", err)
 		}
 	}
 	return result, nil
@@ -295,7 +293,7 @@ func elsewhere(pages []attest.Page, o attest.Options, err error) error {
 	if _, alone := attest.Verify(pages, o); alone != nil {
 		return err
 	}
-	return fmt.Errorf("%w; by themselves they verify: if they are of another host with these names, or of one that was made anew, give it a memory of its own with --memory FILE", err)
+	return fmt.Errorf("%w; the reports are valid on their own: if they come from a different or reinitialized host with the same names, use a separate checkpoint file with --memory FILE", err)
 }
 
 func readKey(file string) (ed25519.PublicKey, error) {
@@ -346,19 +344,17 @@ func (a *app) attestSegmentsCommand() *cobra.Command {
 	var domain string
 	cmd := &cobra.Command{
 		Use:   "verify-segments DIR",
-		Short: "Verify the files that older entries have moved to; needs no host",
-		Long: `Verify segment files, DIR/<chain>/<first>-<last>.ndjson, where a host keeps entries
-that are older than it keeps them in its store. Each file has to hold what its name
-says, each entry to continue the one before, and the files of a chain one another.
-The hash shown last is what the first entry still in the host's store names, and what
-a report says of them ("older"). They are not signed by themselves: that hash in a
-signed report is what vouches for them.
+		Short: "Verify archived audit segments offline",
+		Long: `Verify the archived audit entries in DIR/<chain>/<first>-<last>.ndjson. Each segment must
+contain the range in its name, and the hash chain must be unbroken within and between
+segments. Segments are not signed. To authenticate them, compare the last hash shown
+with the "older" field of a signed report; the oldest entry in the store links to it.
 
-It exits with 5 when something does not hold, and names the first bad entry.`,
+If verification fails, the command reports the first invalid entry and exits with 5.`,
 		Args: positional("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if info, err := os.Stat(args[0]); err != nil || !info.IsDir() {
-				return configuration("DIR %s is not a folder that can be read", limits.Quote(args[0]))
+				return configuration("DIR %s is not a readable directory", limits.Quote(args[0]))
 			}
 			chains, err := attest.VerifySegments(os.DirFS(args[0]), domain)
 			if err != nil {
@@ -366,7 +362,7 @@ It exits with 5 when something does not hold, and names the first bad entry.`,
 				if errors.As(err, &f) {
 					return unverified(err)
 				}
-				return configuration("DIR %s cannot be read: %v", limits.Quote(args[0]), err)
+				return configuration("cannot read DIR %s: %v", limits.Quote(args[0]), err)
 			}
 			if a.json {
 				return a.object(map[string]any{"verified": true, "chains": segmentsJSON(chains)})
@@ -374,7 +370,7 @@ It exits with 5 when something does not hold, and names the first bad entry.`,
 			return a.lines(a.style().Segments(chains)...)
 		},
 	}
-	cmd.Flags().StringVar(&domain, "trust-domain", "", "the host's trust domain: with it, entry 1 is checked to begin its chain")
+	cmd.Flags().StringVar(&domain, "trust-domain", "", "the host's trust domain; required to verify that entry 1 starts the chain")
 	return cmd
 }
 

@@ -16,12 +16,12 @@ import (
 func checkKey(key string) error {
 	if service, ok := strings.CutPrefix(key, "@weights/"); ok {
 		if err := limits.Service(service); err != nil {
-			return usage("FLAG is %s, whose service %v", limits.Quote(key), err)
+			return usage("invalid FLAG %s: service %v", limits.Quote(key), err)
 		}
 		return nil
 	}
 	if err := limits.Name(key); err != nil {
-		return usage("FLAG %v; or @weights/SERVICE", err)
+		return usage("FLAG %v; @weights/SERVICE is also accepted", err)
 	}
 	return nil
 }
@@ -29,11 +29,11 @@ func checkKey(key string) error {
 func (a *app) bucketCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "bucket UNIT FLAG",
-		Short: "Show the bucket of a unit for a flag; asks no host",
-		Long: `Show the bucket of a unit (a user, a session, a tenant) for a flag, and from
-which percentage on the unit is in. It is computed here, by the same code as in
-the SDK; no host is asked. The key under which weights place a unit is
-@weights/SERVICE.`,
+		Short: "Compute a unit's bucket for a flag, offline",
+		Long: `Show the bucket of a unit (a targeting key such as a user, session or tenant) for a
+flag, and the lowest rollout percentage that includes it. The bucket is computed
+locally with the same code as the SDK. For the bucket used by variant weights, pass
+@weights/SERVICE as FLAG.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := positional("UNIT", "FLAG"+anyForm)(cmd, args); err != nil {
 				return err
@@ -60,7 +60,7 @@ the SDK; no host is asked. The key under which weights place a unit is
 			}
 			return a.lines(
 				fmt.Sprintf("bucket %d of %d", n, uint32(bucket.Buckets)),
-				fmt.Sprintf("%q is in the cohort of %s from %d %% on", render.Clean(unit), render.Clean(flag), from))
+				fmt.Sprintf("%q is in the cohort of %s at %d %% and above", render.Clean(unit), render.Clean(flag), from))
 		},
 	}
 }

@@ -33,9 +33,9 @@ var shells = map[string]func(*cobra.Command, *bytes.Buffer) error{
 func (a *app) completionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion SHELL",
-		Short: "Write the script that completes dona's command lines in bash, zsh or fish",
-		Long: `Write the script that completes dona's command lines. Names of services, variants,
-flags and plugins come from the host that the line names, when it answers.
+		Short: "Generate a completion script for bash, zsh or fish",
+		Long: `Generate a shell completion script. Service, variant, flag and plugin names are
+fetched from the host selected on the command line, if it is reachable.
 
   source <(dona completion bash)
   dona completion zsh > "${fpath[1]}/_dona"
@@ -45,14 +45,14 @@ flags and plugins come from the host that the line names, when it answers.
 				return err
 			}
 			if shells[args[0]] == nil {
-				return usage("SHELL is %s: allowed are %s", limits.Quote(args[0]), strings.Join(slices.Sorted(maps.Keys(shells)), ", "))
+				return usage("unsupported SHELL %s (allowed: %s)", limits.Quote(args[0]), strings.Join(slices.Sorted(maps.Keys(shells)), ", "))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var script bytes.Buffer
 			if err := shells[args[0]](cmd.Root(), &script); err != nil {
-				return failed("OUTPUT", "the script cannot be made: %v", err)
+				return failed("OUTPUT", "cannot generate the script: %v", err)
 			}
 			if a.json {
 				return a.object(map[string]string{"shell": args[0], "script": script.String()})

@@ -19,17 +19,17 @@ func (a *app) demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Show canaries, faults and recovery with real processes, in under a minute",
-		Long: `Show the main job with real processes on this machine: a good canary is
-promoted although its analysis plugin is killed on the way, the host is killed
-and comes back while requests go on, and a bad canary is rolled back. Everything
-is checked; exit 1 and the reasons when something did not happen. It needs no
-configuration, uses free ports on 127.0.0.1 and leaves nothing behind. With
---json the story goes to stderr, and what was seen to stdout.`,
+		Long: `Run a demo with real processes on this machine. A good canary is promoted even though
+its analysis plugin is killed, a bad canary is rolled back, and requests continue while
+the host is killed and restarted. Each outcome is checked; on failure the command
+prints the reasons and exits with 1. It needs no configuration, uses free ports on
+127.0.0.1 and cleans up afterwards. With --json, progress goes to stderr and the
+results to stdout.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			self, err := os.Executable()
 			if err != nil {
-				return failed("DEMO", "demo: this program's own file is unknown: %v", err)
+				return failed("DEMO", "demo: cannot locate this executable: %v", err)
 			}
 			if host == "" {
 				host = filepath.Join(filepath.Dir(self), "dona-host")
@@ -38,7 +38,7 @@ configuration, uses free ports on 127.0.0.1 and leaves nothing behind. With
 				}
 			}
 			if info, err := os.Stat(host); err != nil || info.IsDir() {
-				return configuration("demo: no host program at %s; build it with \"make build\", or name it with --dona-host", host)
+				return configuration("demo: dona-host not found at %s; run \"make build\" or set --dona-host", host)
 			}
 			screen := a.screen
 			if a.json { // stdout is for its summary
@@ -65,7 +65,7 @@ configuration, uses free ports on 127.0.0.1 and leaves nothing behind. With
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&host, "dona-host", "", "the host program (default: dona-host beside this one)")
+	cmd.Flags().StringVar(&host, "dona-host", "", "path to dona-host (default: next to this executable)")
 	return cmd
 }
 
@@ -74,7 +74,7 @@ func (a *app) demoServiceCommand() *cobra.Command {
 	v := demo.Variant{Endpoints: 2, Latency: 5 * time.Millisecond}
 	cmd := &cobra.Command{
 		Use:    "demo-service",
-		Short:  "Serve one variant of the demo's service until stdin ends",
+		Short:  "Serve one variant of the demo service until stdin is closed",
 		Hidden: true,
 		Args:   positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -83,7 +83,7 @@ func (a *app) demoServiceCommand() *cobra.Command {
 				return err
 			}
 			if v.Endpoints < 1 || v.Endpoints > 26 || v.ErrorPercent < 0 || v.ErrorPercent > 100 {
-				return usage("demo-service: allowed are 1 to 26 endpoints and 0 to 100 percent errors")
+				return usage("demo-service: the endpoint count must be between 1 and 26 and the error percentage between 0 and 100")
 			}
 			v.Target = target
 			creds, done, err := a.secure()
@@ -100,11 +100,11 @@ func (a *app) demoServiceCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&v.Service, "service", "checkout", "the service")
-	fl.StringVar(&v.Name, "variant", "v1", "the variant")
-	fl.IntVar(&v.Endpoints, "endpoints", v.Endpoints, "how many endpoints")
-	fl.StringVar(&v.Region, "region", "", "their region")
-	fl.DurationVar(&v.Latency, "latency", v.Latency, "how long an answer takes, about")
-	fl.IntVar(&v.ErrorPercent, "error-percent", 0, "share of the answers that are 500")
+	fl.StringVar(&v.Service, "service", "checkout", "service name")
+	fl.StringVar(&v.Name, "variant", "v1", "variant name")
+	fl.IntVar(&v.Endpoints, "endpoints", v.Endpoints, "number of endpoints")
+	fl.StringVar(&v.Region, "region", "", "region of the endpoints")
+	fl.DurationVar(&v.Latency, "latency", v.Latency, "approximate response latency")
+	fl.IntVar(&v.ErrorPercent, "error-percent", 0, "percentage of responses with status 500")
 	return cmd
 }

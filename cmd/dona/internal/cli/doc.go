@@ -87,23 +87,23 @@ func (a *app) run(ctx context.Context, args []string) int {
 func (a *app) style() render.Style { return render.Style{Color: a.screen.Color()} }
 
 func (a *app) root() *cobra.Command {
-	root := group("dona", "Operate a Dodona host: deliveries, canary rollouts, flags, policy, status",
+	root := group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		a.statusCommand(), a.servicesCommand(), a.rolloutCommand(), a.flagCommand(), a.policyCommand(),
 		a.registerCommand(),
 		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.shareCommand(), a.poolCommand(),
 		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
-	root.Long = `Operate a Dodona host: deliveries, canary rollouts, flags, policy, status.
+	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
 
-Exit codes: 0 ok, 1 the operation failed, 2 the command line is wrong,
-3 the configuration is wrong, 4 refused for safety, 5 not verified,
+Exit codes: 0 success, 1 operation failed, 2 invalid command line,
+3 invalid configuration, 4 safety check failed, 5 verification failed,
 130 interrupted.`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()
-	f.StringVar(&a.target, "host", "", "address of the host, host:port; of several, separated by commas, the first that can be reached (default $DONA_HOST, else "+defaultHost+")")
-	f.StringVar(&a.identity, "identity", "", "directory with cert.pem, key.pem and bundle.pem, to talk to a secured host (default $DONA_IDENTITY, else plaintext)")
-	f.BoolVar(&a.json, "json", false, "write JSON, one object; with --watch one a line")
-	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for an answer")
+	f.StringVar(&a.target, "host", "", "host address as host:port, or a comma-separated list to use the first reachable one (default $DONA_HOST, else "+defaultHost+")")
+	f.StringVar(&a.identity, "identity", "", "directory with cert.pem, key.pem and bundle.pem for mTLS (default $DONA_IDENTITY, else plaintext)")
+	f.BoolVar(&a.json, "json", false, "print one JSON object; with --watch, one per line")
+	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "request timeout")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usage("%s; see %s --help", flagError(err), cmd.CommandPath())
 	})

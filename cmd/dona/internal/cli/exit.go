@@ -63,14 +63,14 @@ func (c *connection) refused(operation string, err error) error {
 	case codes.InvalidArgument:
 		return &failure{code: ExitUsage, kind: "INVALID_ARGUMENT", msg: msg}
 	case codes.DeadlineExceeded:
-		return failed("DEADLINE_EXCEEDED", "%s: no answer from %s in time; look at the host, or wait longer with --timeout", operation, c.target)
+		return failed("DEADLINE_EXCEEDED", "%s: request to %s timed out; check the host or increase --timeout", operation, c.target)
 	case codes.Unavailable:
 		if why := c.away(); why != "" {
 			return failed("AWAY", "%s: %s", operation, why)
 		}
 		return failed("UNAVAILABLE", "%s; try again when the host is ready", msg)
 	case codes.Unimplemented:
-		return failed("UNIMPLEMENTED", "%s: the host at %s does not offer this; is it older than this program?", operation, c.target)
+		return failed("UNIMPLEMENTED", "%s: the host at %s does not support this operation; it may be older than this CLI", operation, c.target)
 	}
 	return failed(codeName(st.Code()), "%s", msg)
 }
@@ -93,7 +93,7 @@ func writing(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.EPIPE):
-		return failed(kindPipe, "nobody reads the output")
+		return failed(kindPipe, "the output pipe is closed")
 	}
-	return failed("OUTPUT", "the output cannot be written: %v", err)
+	return failed("OUTPUT", "cannot write output: %v", err)
 }

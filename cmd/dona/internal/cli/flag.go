@@ -31,16 +31,15 @@ func (a *app) flagSetCommand() *cobra.Command {
 	var f flagFlags
 	cmd := &cobra.Command{
 		Use:   "set SERVICE FLAG",
-		Short: "Make a flag, or change what is named of one",
-		Long: `Make a flag, or change what is named of one: what the command leaves out stays
-as it is. If somebody changes the flag at the same time the command fails, so
-that no change is lost.
+		Short: "Create or update a flag",
+		Long: `Create or update a flag. Omitted options keep their values. The command fails if the
+flag is modified concurrently, so no update is lost.
 
-A --match is a targeting rule, "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"; the
-first that matches wins. All that are given take the place of those before.
+Each --match is a targeting rule, "ATTRIBUTE OPERATOR VALUE,... -> VARIANT". The first
+matching rule wins. The rules you specify replace all existing rules.
 Operators: in, not_in, starts_with, ends_with, contains, exists, num_lt, num_le,
-num_gt, num_ge, semver_lt, semver_ge, cidr, matches. A value with a comma, a
-blank or "->" in it is quoted.
+num_gt, num_ge, semver_lt, semver_ge, cidr, matches. Quote values that contain a
+comma, a space or "->".
 
   dona flag set checkout new-ui --match 'country in CH,DE -> v2' --match 'beta exists -> v2'
   dona flag set checkout new-ui --percent 10 --variant v2`,
@@ -70,24 +69,24 @@ blank or "->" in it is quoted.
 		},
 	}
 	fl := cmd.Flags()
-	fl.Uint32Var(&f.percent, "percent", 0, "share of the units that get the variant, 0 to 100")
-	fl.StringVar(&f.variant, "variant", "", "the variant they get")
+	fl.Uint32Var(&f.percent, "percent", 0, "percentage of units that get the variant, 0 to 100")
+	fl.StringVar(&f.variant, "variant", "", "variant for the percentage rollout")
 	fl.StringArrayVar(&f.match, "match", nil, "a targeting rule; may be repeated")
 	fl.BoolVar(&f.noMatch, "no-match", false, "remove the targeting rules")
-	fl.BoolVar(&f.disabled, "disabled", false, "leave the flag out of every decision; --disabled=false takes it in again")
-	fl.Uint64Var(&f.expected, "expected-version", 0, "change it only if its version is this one")
+	fl.BoolVar(&f.disabled, "disabled", false, "ignore the flag in all decisions; --disabled=false re-enables it")
+	fl.Uint64Var(&f.expected, "expected-version", 0, "update only if the flag has this version")
 	return cmd
 }
 
 func (f *flagFlags) targeting() ([]*donav1.TargetingRule, error) {
 	if f.percent > 100 {
-		return nil, usage("--percent is %d: allowed are 0 to 100", f.percent)
+		return nil, usage("--percent must be between 0 and 100, got %d", f.percent)
 	}
 	if err := limits.OptionalName(f.variant); err != nil {
 		return nil, usage("--variant %v", err)
 	}
 	if f.noMatch && len(f.match) > 0 {
-		return nil, usage("--match and --no-match contradict each other: allowed is one of them")
+		return nil, usage("--match and --no-match are mutually exclusive")
 	}
 	var rules []*donav1.TargetingRule
 	for _, text := range f.match {
@@ -115,7 +114,7 @@ func (a *app) setFlag(c *connection, service, flag string, change func(*donav1.F
 	rule = proto.CloneOf(rule)
 	change(rule)
 	if rule.GetRolloutPercent() > 0 && rule.GetRolloutVariant() == "" {
-		return usage("flag %s has no variant: say which one with --variant", flag)
+		return usage("flag %s has no variant; specify one with --variant", flag)
 	}
 	rule.Version = 0
 	request := &donav1.SetFlagRequest{Rule: rule, ExpectedVersion: expected}
@@ -127,7 +126,7 @@ func (a *app) setFlag(c *connection, service, flag string, change func(*donav1.F
 		return err
 	}
 	if now == nil {
-		return failed("NOT_FOUND", "flag %s of %s was set, and deleted at once by somebody else", flag, service)
+		return failed("NOT_FOUND", "flag %s of %s was set, then deleted by a concurrent request", flag, service)
 	}
 	return a.answer(now, func() []string { return a.style().Flags([]*donav1.FlagRule{now}, nil) })
 }
@@ -165,11 +164,11 @@ func (a *app) flagDeleteCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.answer(reply, func() []string { return []string{fmt.Sprintf("flag %s of %s is deleted", args[1], args[0])} })
+				return a.answer(reply, func() []string { return []string{fmt.Sprintf("deleted flag %s of %s", args[1], args[0])} })
 			})
 		},
 	}
-	cmd.Flags().Uint64Var(&expected, "expected-version", 0, "delete it only if its version is this one")
+	cmd.Flags().Uint64Var(&expected, "expected-version", 0, "delete only if the flag has this version")
 	return cmd
 }
 

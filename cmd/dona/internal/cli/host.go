@@ -73,7 +73,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 		return nil, err
 	}
 	if a.timeout <= 0 {
-		return nil, usage("--timeout is %s: allowed is more than 0, such as 10s", a.timeout)
+		return nil, usage("--timeout must be positive, such as 10s, got %s", a.timeout)
 	}
 	c := &connection{ctx: ctx, target: target, timeout: a.timeout, dialErrs: map[string]error{}}
 	creds, done, err := a.secure()
@@ -102,7 +102,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 			MinConnectTimeout: time.Second,
 		}))
 	if err != nil {
-		return nil, usage("--host is %q: %v", target, err)
+		return nil, usage("invalid --host %q: %v", target, err)
 	}
 	c.control, c.admin, c.pool = donav1.NewControlPlaneClient(c.conn), donav1.NewHostAdminClient(c.conn), controlplanev1.NewPoolAdminClient(c.conn)
 	if err := c.stand(); err != nil {
@@ -168,7 +168,7 @@ func (c *connection) stand() error {
 				if c.ctx.Err() != nil {
 					return c.ctx.Err()
 				}
-				return failed("AWAY", "no host answers at %s within %s; name another with --host or DONA_HOST", c.target, c.timeout)
+				return failed("AWAY", "no response from %s within %s; check --host or DONA_HOST", c.target, c.timeout)
 			}
 		}
 	}
@@ -180,11 +180,11 @@ func (c *connection) stranger() string {
 	defer c.mu.Unlock()
 	switch {
 	case c.secured && c.handshake != nil:
-		return fmt.Sprintf("what listens at %s does not prove to be a host of this identity's trust domain, or does not take the identity (%v)", c.target, c.handshake)
+		return fmt.Sprintf("TLS handshake with %s failed: the server is not a host in this identity's trust domain, or it rejected the identity (%v)", c.target, c.handshake)
 	case c.secured:
-		return fmt.Sprintf("the host at %s does not take this identity: has it expired, or is it of another trust domain?", c.target)
+		return fmt.Sprintf("the host at %s rejected this identity; it may have expired or belong to another trust domain", c.target)
 	}
-	return fmt.Sprintf("what listens at %s is no Dodona host, or one that wants an identity (--identity or DONA_IDENTITY); name another with --host or DONA_HOST", c.target)
+	return fmt.Sprintf("the server at %s is not a Dodona host, or requires mTLS (set --identity or DONA_IDENTITY); check --host or DONA_HOST", c.target)
 }
 
 // away says that no host is there and what to do about it; "" = the last
@@ -204,7 +204,7 @@ func (c *connection) away() string {
 		}
 		all = append(all, fmt.Sprintf("%s (%v)", address, why))
 	}
-	return fmt.Sprintf("no host at %s; start one with \"dona-host --dev\", or name another with --host or DONA_HOST", strings.Join(all, ", "))
+	return fmt.Sprintf("no host at %s; start one with \"dona-host --dev\", or set --host or DONA_HOST", strings.Join(all, ", "))
 }
 
 // call makes one unary call within the timeout.

@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) ingressCommand() *cobra.Command {
-	return group("ingress", "Set, delete and list what requests from outside a service gets",
+	return group("ingress", "Manage ingress rules",
 		a.ingressSetCommand(), a.ingressListCommand(), a.ingressDeleteCommand())
 }
 
@@ -24,10 +24,10 @@ func route(text string) (host, prefix string, err error) {
 	host, rest, found := strings.Cut(text, "/")
 	prefix = "/" + rest
 	if err := ingress.CheckHost(host); err != nil {
-		return "", "", usage("the host of HOST/PATH is %s: %v", limits.Quote(host), err)
+		return "", "", usage("invalid host %s in HOST/PATH: %v", limits.Quote(host), err)
 	}
 	if err := ingress.CheckPrefix(prefix); found && err != nil {
-		return "", "", usage("the path of HOST/PATH is %s: %v", limits.Quote(prefix), err)
+		return "", "", usage("invalid path %s in HOST/PATH: %v", limits.Quote(prefix), err)
 	}
 	return host, prefix, nil
 }
@@ -36,10 +36,10 @@ func (a *app) ingressSetCommand() *cobra.Command {
 	var regions []string
 	cmd := &cobra.Command{
 		Use:   "set SERVICE HOST[/PATH]",
-		Short: "Lead the requests of a host and path prefix to a service",
-		Long: `Lead the requests of a host and path prefix to a service. HOST is a name, or *.
-and a name for all hosts below it. Of the rules that match, an exact host goes
-before a suffix, and then the longest prefix wins. A prefix covers whole segments.
+		Short: "Route requests for a hostname and path prefix to a service",
+		Long: `Route requests for a hostname and path prefix to a service. HOST is an exact name or a
+wildcard such as *.example.com. An exact name takes precedence over a wildcard; after
+that the longest prefix wins. Prefixes match whole path segments.
 
   dona ingress set checkout shop.example.com/api --region eu-west
   dona ingress set pages '*.example.com'`,
@@ -62,7 +62,7 @@ before a suffix, and then the longest prefix wins. A prefix covers whole segment
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&regions, "region", nil, "the only regions that may serve these requests; may be repeated")
+	cmd.Flags().StringSliceVar(&regions, "region", nil, "region allowed to serve these requests; may be repeated")
 	return cmd
 }
 
@@ -83,7 +83,7 @@ func (a *app) ingressDeleteCommand() *cobra.Command {
 					return err
 				}
 				return a.answer(reply, func() []string {
-					return []string{fmt.Sprintf("%s%s leads to %s no more", render.Clean(host), render.Clean(prefix), args[0])}
+					return []string{fmt.Sprintf("%s%s no longer routes to %s", render.Clean(host), render.Clean(prefix), args[0])}
 				})
 			})
 		},
@@ -93,7 +93,7 @@ func (a *app) ingressDeleteCommand() *cobra.Command {
 func (a *app) ingressListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list [SERVICE]",
-		Short: "List the rules of a service; without SERVICE those of all",
+		Short: "List the ingress rules of one service or of all services",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
@@ -108,7 +108,7 @@ func (a *app) ingressListCommand() *cobra.Command {
 				}
 				return a.answer(&donav1.StatusReply{Ingresses: rules}, func() []string {
 					if len(rules) == 0 {
-						return []string{"there are no ingress rules"}
+						return []string{"no ingress rules"}
 					}
 					return a.style().Ingresses(rules)
 				})

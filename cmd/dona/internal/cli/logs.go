@@ -24,14 +24,14 @@ func (a *app) pluginLogsCommand() *cobra.Command {
 	var follow bool
 	cmd := &cobra.Command{
 		Use:   "logs PLUGIN",
-		Short: "Show the last lines of a plugin's log; with -f go on with those that come",
-		Long: `Show the last lines of a plugin's log: what its processes wrote and what the host
-said of them. In brackets is which process, by generation. With -f go on with the
-lines that come, until interrupted.` + aboutPlugin,
+		Short: "Show or follow a plugin's log",
+		Long: `Show the last lines of a plugin's log: its process output and the host's messages about
+it. The process generation is shown in brackets. With -f, follow the log until
+interrupted.` + aboutPlugin,
 		Args: positional("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if last < 1 || last > logLines {
-				return usage("--last is %d: allowed are 1 to %d", last, logLines)
+				return usage("--last must be between 1 and %[2]d, got %[1]d", last, logLines)
 			}
 			return a.withPlugin(cmd, args[0], func(c *connection, p *donav1.PluginRequest) error {
 				return c.tail(&donav1.TailPluginLogsRequest{Kind: p.GetKind(), Name: p.GetName(), Last: last, Follow: follow}, func(l *donav1.PluginLogLine) error {
@@ -40,8 +40,8 @@ lines that come, until interrupted.` + aboutPlugin,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with the lines that come")
-	cmd.Flags().Uint32Var(&last, "last", 100, "how many lines to begin with, 1 to 1000")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "follow the log")
+	cmd.Flags().Uint32Var(&last, "last", 100, "number of recent lines to show, 1 to 1000")
 	return cmd
 }
 
@@ -68,7 +68,7 @@ func (c *connection) tail(request *donav1.TailPluginLogsRequest, each func(*dona
 		case errors.Is(cause, syscall.EPIPE):
 			return writing(cause)
 		case errors.Is(cause, context.DeadlineExceeded):
-			err = status.Error(codes.DeadlineExceeded, "no answer")
+			err = status.Error(codes.DeadlineExceeded, "no response")
 		}
 		return c.refused("log of "+request.GetKind()+"/"+request.GetName(), err)
 	}
@@ -93,7 +93,7 @@ func (c *connection) tail(request *donav1.TailPluginLogsRequest, each func(*dona
 		case errors.Is(err, io.EOF) && !request.GetFollow():
 			return nil
 		case errors.Is(err, io.EOF):
-			return refuse(status.Error(codes.Unavailable, "the host ended it"))
+			return refuse(status.Error(codes.Unavailable, "the host closed the stream"))
 		case err != nil:
 			return refuse(err)
 		}

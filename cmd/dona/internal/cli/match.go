@@ -11,7 +11,7 @@ import (
 // parseMatch reads a targeting rule: ATTRIBUTE OPERATOR [VALUE,…] -> VARIANT.
 // What the rule means is checked by the host.
 func parseMatch(text string) (*donav1.TargetingRule, error) {
-	const form = `allowed is "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"`
+	const form = `expected "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"`
 	attribute, rest, _ := strings.Cut(strings.TrimSpace(text), " ")
 	operator, rest, _ := strings.Cut(strings.TrimSpace(rest), " ")
 	if attribute == "" || operator == "" {
@@ -19,7 +19,7 @@ func parseMatch(text string) (*donav1.TargetingRule, error) {
 	}
 	op, ok := operatorOf(operator)
 	if !ok {
-		return nil, fmt.Errorf("no operator %q: %s", operator, form)
+		return nil, fmt.Errorf("unknown operator %q: %s", operator, form)
 	}
 	values, rest, err := parseValues(strings.TrimSpace(rest))
 	if err != nil {
@@ -46,10 +46,10 @@ func parseValues(text string) (values []string, rest string, err error) {
 		if text[0] == '"' {
 			quoted, err := strconv.QuotedPrefix(text)
 			if err != nil {
-				return nil, "", fmt.Errorf("a quote is not closed")
+				return nil, "", fmt.Errorf("unterminated quote")
 			}
 			if value, err = strconv.Unquote(quoted); err != nil {
-				return nil, "", fmt.Errorf("%s cannot be read", quoted)
+				return nil, "", fmt.Errorf("cannot parse %s", quoted)
 			}
 			text = strings.TrimSpace(text[len(quoted):])
 		} else {
@@ -61,7 +61,7 @@ func parseValues(text string) (values []string, rest string, err error) {
 			}
 			value, text = strings.TrimSpace(text[:end]), text[end:]
 			if value == "" {
-				return nil, "", fmt.Errorf("a value is empty: write \"\" for the empty text")
+				return nil, "", fmt.Errorf("empty value; use \"\" for an empty string")
 			}
 		}
 		values = append(values, value)

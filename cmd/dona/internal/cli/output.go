@@ -23,7 +23,7 @@ func (a *app) lines(lines ...string) error {
 func (a *app) message(m proto.Message) error {
 	raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 	if err != nil {
-		return failed("OUTPUT", "the answer cannot be written as JSON: %v", err)
+		return failed("OUTPUT", "cannot encode the response as JSON: %v", err)
 	}
 	return a.rawJSON(raw)
 }
@@ -32,7 +32,7 @@ func (a *app) message(m proto.Message) error {
 func (a *app) object(v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
-		return failed("OUTPUT", "the answer cannot be written as JSON: %v", err)
+		return failed("OUTPUT", "cannot encode the response as JSON: %v", err)
 	}
 	return a.rawJSON(raw)
 }
@@ -42,7 +42,7 @@ func (a *app) object(v any) error {
 func (a *app) rawJSON(raw []byte) error {
 	var b bytes.Buffer
 	if err := json.Compact(&b, raw); err != nil {
-		return failed("OUTPUT", "the answer cannot be written as JSON: %v", err)
+		return failed("OUTPUT", "cannot encode the response as JSON: %v", err)
 	}
 	return a.lines(b.String())
 }

@@ -16,21 +16,21 @@ import (
 
 func (a *app) poolCommand() *cobra.Command {
 	return group("pool", "Operate the egress plane: configuration, proxies, workers, extractions",
-		group("config", "Check, publish and get the configuration of the egress plane",
+		group("config", "Validate, publish and show the egress configuration",
 			a.poolConfigCheckCommand(), a.poolConfigPublishCommand(), a.poolConfigGetCommand()),
 		a.poolProxiesCommand(), a.poolWorkersCommand(), a.poolAvailabilityCommand(),
 		a.poolDrainCommand(), a.poolImportCommand(), a.poolExtractCommand(),
-		group("upstream", "Switch an upstream on and off", a.poolUpstreamCommand("enable", true), a.poolUpstreamCommand("disable", false)),
-		group("routing", "Change a routing", a.poolRoutingSetCommand()))
+		group("upstream", "Enable or disable an upstream", a.poolUpstreamCommand("enable", true), a.poolUpstreamCommand("disable", false)),
+		group("routing", "Manage routing rules", a.poolRoutingSetCommand()))
 }
 
 func (a *app) poolConfigCheckCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "check YAML",
-		Short: "Check a configuration here; asks no host",
-		Long: `Check a configuration, a file, here; asks no host. All problems are shown at once, each with
-file, line and column; "-" is stdin. Whether strategies and probes exist and take
-their configurations only a host knows: "dona pool config publish --dry-run".`,
+		Short: "Validate a configuration file offline",
+		Long: `Validate a configuration file offline; "-" reads stdin. All problems are reported with
+file, line and column. To also validate strategy and probe plugins and their settings,
+which requires a host, run "dona pool config publish --dry-run".`,
 		Args: positional("YAML"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			_, c, err := a.readPoolConfig(args[0])
@@ -41,7 +41,7 @@ their configurations only a host knows: "dona pool config publish --dry-run".`,
 			if a.json {
 				return a.object(poolCheck{Ok: true, Warnings: warnings})
 			}
-			return a.lines(append(a.warnings(warnings), fmt.Sprintf("%s holds: %d upstreams, %d routings", render.Clean(documentName(args[0])), len(c.Upstreams), len(c.Routings)))...)
+			return a.lines(append(a.warnings(warnings), fmt.Sprintf("%s is valid: %d upstreams, %d routings", render.Clean(documentName(args[0])), len(c.Upstreams), len(c.Routings)))...)
 		},
 	}
 }
@@ -117,10 +117,10 @@ func (a *app) poolConfigPublishCommand() *cobra.Command {
 	request := &controlplanev1.PublishConfigRequest{}
 	cmd := &cobra.Command{
 		Use:   "publish YAML",
-		Short: "Put a configuration in force on all workers, without a restart",
-		Long: `Put a configuration in force on all workers, without a restart; "-" is stdin. It is
-checked here first, as "dona pool config check" does, and then by the host with its
-plugins. With --dry-run nothing is published.
+		Short: "Apply a configuration to all workers without a restart",
+		Long: `Apply a configuration to all workers without a restart; "-" reads stdin. The file is
+validated locally, as by "dona pool config check", and then by the host and its
+plugins. With --dry-run, nothing is published.
 
   dona pool config get > pool.yaml
   dona pool config publish pool.yaml --expected-revision 7`,
@@ -137,9 +137,9 @@ plugins. With --dry-run nothing is published.
 					return err
 				}
 				return a.answer(reply, func() []string {
-					said := fmt.Sprintf("revision %d is published", reply.GetRevision())
+					said := fmt.Sprintf("published revision %d", reply.GetRevision())
 					if request.DryRun {
-						said = fmt.Sprintf("it holds and is not published; revision %d stays", reply.GetRevision())
+						said = fmt.Sprintf("configuration is valid (dry run); the current revision is still %d", reply.GetRevision())
 					}
 					return append(a.warnings(reply.GetWarnings()), said)
 				})
@@ -147,8 +147,8 @@ plugins. With --dry-run nothing is published.
 		},
 	}
 	fl := cmd.Flags()
-	fl.Uint64Var(&request.ExpectedRevision, "expected-revision", 0, "publish only on top of this revision")
-	fl.BoolVar(&request.DryRun, "dry-run", false, "have the host check it, and publish nothing")
+	fl.Uint64Var(&request.ExpectedRevision, "expected-revision", 0, "publish only if this is the current revision")
+	fl.BoolVar(&request.DryRun, "dry-run", false, "validate on the host without publishing")
 	return cmd
 }
 
@@ -156,9 +156,8 @@ func (a *app) poolConfigGetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "get",
 		Short: "Show the published configuration",
-		Long: `Show the published configuration, as it was published: on stdout the YAML, on stderr
-its revision. What was switched since by "dona pool upstream" and "dona pool routing"
-is not in it.`,
+		Long: `Print the published YAML to stdout and its revision to stderr. Later overrides made with
+"dona pool upstream" and "dona pool routing" are not included.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -194,9 +193,9 @@ func printable(line string) string {
 }
 
 func (a *app) poolUpstreamCommand(verb string, enabled bool) *cobra.Command {
-	short := "Send requests to an upstream again"
+	short := "Resume sending requests to an upstream"
 	if !enabled {
-		short = "Send no more requests to an upstream; its proxies stay where they are"
+		short = "Stop sending requests to an upstream; its proxies stay assigned"
 	}
 	return &cobra.Command{
 		Use:   verb + " UPSTREAM",
@@ -222,29 +221,29 @@ func (a *app) poolRoutingSetCommand() *cobra.Command {
 	var config string
 	cmd := &cobra.Command{
 		Use:   "set ROUTING",
-		Short: "Switch a routing on or off, give it other upstreams or another strategy",
-		Long: `Switch a routing on or off, give it other upstreams or another strategy. What
-is left out stays as it is. It holds until it is set again, also over publications
-that have this routing.
+		Short: "Enable or disable a routing, or change its upstreams or strategy",
+		Long: `Enable or disable a routing, or change its upstreams or strategy. Omitted options keep
+their values. The override lasts until you set it again, even if you publish a new
+configuration that contains this routing.
 
   dona pool routing set shop --enabled=false
   dona pool routing set shop --upstream acme=3 --upstream fixed=1,2
   dona pool routing set shop --enabled --strategy consistent-hash --strategy-config '{"source": "client_id"}'
 
-An --upstream is NAME[=WEIGHT[,PRIORITY]]; all that are given take the place of
-those before.`,
+Each --upstream is NAME[=WEIGHT[,PRIORITY]]. The upstreams you specify replace the
+existing list.`,
 		Args: positional("ROUTING"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			request.Routing, request.KeepEnabled = args[0], !cmd.Flags().Changed("enabled")
 			if request.KeepEnabled && len(upstreams) == 0 && request.Strategy == "" && config == "" {
-				return usage("dona pool routing set changes nothing: give --enabled, --enabled=false, --upstream or --strategy")
+				return usage("nothing to change; specify --enabled, --enabled=false, --upstream or --strategy")
 			}
 			if request.Upstreams, err = upstreamRefs(upstreams); err != nil {
 				return err
 			}
 			if config != "" {
 				if request.Strategy == "" {
-					return usage("--strategy-config is for --strategy, and none is given")
+					return usage("--strategy-config requires --strategy")
 				}
 				if request.StrategyConfig, err = a.readConfig("--strategy-config", config); err != nil {
 					return err
@@ -256,16 +255,16 @@ those before.`,
 					return err
 				}
 				return a.answer(reply, func() []string {
-					return []string{fmt.Sprintf("routing %s is set: revision %d", args[0], reply.GetRevision())}
+					return []string{fmt.Sprintf("updated routing %s: revision %d", args[0], reply.GetRevision())}
 				})
 			})
 		},
 	}
 	fl := cmd.Flags()
-	fl.BoolVar(&request.Enabled, "enabled", false, "whether it matches requests at all")
+	fl.BoolVar(&request.Enabled, "enabled", false, "enable the routing")
 	fl.StringArrayVar(&upstreams, "upstream", nil, "NAME[=WEIGHT[,PRIORITY]]; may be repeated")
 	fl.StringVar(&request.Strategy, "strategy", "", "strategy plugin")
-	fl.StringVar(&config, "strategy-config", "", "its configuration: JSON, or @FILE")
+	fl.StringVar(&config, "strategy-config", "", "strategy configuration, as JSON or @FILE")
 	return cmd
 }
 
@@ -274,7 +273,7 @@ func upstreamRefs(texts []string) (refs []*controlplanev1.UpstreamRef, err error
 	for _, text := range texts {
 		name, numbers, weighted := strings.Cut(text, "=")
 		ref := &controlplanev1.UpstreamRef{Name: name, Weight: 1}
-		wrong := usage("--upstream is %s: allowed is NAME[=WEIGHT[,PRIORITY]], the weight 0 to %d and the priority 0 to %d", limits.Quote(text), poolconfig.MaxWeight, poolconfig.MaxPriority)
+		wrong := usage("invalid --upstream %s: expected NAME[=WEIGHT[,PRIORITY]] with weight 0 to %d and priority 0 to %d", limits.Quote(text), poolconfig.MaxWeight, poolconfig.MaxPriority)
 		if limits.Name(name) != nil {
 			return nil, wrong
 		}

@@ -41,14 +41,14 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if limit == 0 || limit > maxLimit {
-				return usage("--limit is %d: allowed are 1 to %d", limit, maxLimit)
+				return usage("--limit must be between 1 and %[2]d, got %[1]d", limit, maxLimit)
 			}
 			if err := limits.OptionalName(request.Upstream); err != nil {
 				return usage("--upstream %v", err)
 			}
 			request.State = strings.ToUpper(request.State)
 			if n, ok := controlplanev1.ProxyStatus_State_value["STATE_"+request.State]; request.State != "" && (!ok || n == 0) {
-				return usage("--state is %s: allowed are new, available, suspect, unhealthy, extracted and expired", limits.Quote(request.State))
+				return usage("--state must be new, available, suspect, unhealthy, extracted or expired, got %s", limits.Quote(request.State))
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
 				all, err := c.proxies(request, int(limit))
@@ -57,11 +57,11 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 				}
 				return a.answer(all, func() []string {
 					if len(all.GetProxies()) == 0 {
-						return []string{"no such proxies"}
+						return []string{"no matching proxies"}
 					}
 					lines := a.style().Proxies(all.GetProxies())
 					if all.GetNextPageToken() != "" {
-						lines = append(lines, fmt.Sprintf("there are more than %d: ask for more with --limit", limit))
+						lines = append(lines, fmt.Sprintf("showing the first %d; increase --limit to see more", limit))
 					}
 					return lines
 				})
@@ -69,9 +69,9 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.Upstream, "upstream", "", "only those of this upstream")
-	fl.StringVar(&request.State, "state", "", "only those in this state: new, available, suspect, unhealthy, extracted, expired")
-	fl.Uint32Var(&limit, "limit", defaultLimit, "at most this many")
+	fl.StringVar(&request.Upstream, "upstream", "", "filter by upstream")
+	fl.StringVar(&request.State, "state", "", "filter by state: new, available, suspect, unhealthy, extracted, expired")
+	fl.Uint32Var(&limit, "limit", defaultLimit, "maximum number of proxies to list")
 	return cmd
 }
 
@@ -90,7 +90,7 @@ func (c *connection) proxies(request *controlplanev1.ListProxiesRequest, limit i
 			return all, nil
 		}
 		if all.NextPageToken == request.PageToken {
-			return nil, failed("INTERNAL", "proxies: the host gives the same page again and again")
+			return nil, failed("INTERNAL", "proxies: the host keeps returning the same page")
 		}
 		request.PageToken = all.NextPageToken
 	}
@@ -99,7 +99,7 @@ func (c *connection) proxies(request *controlplanev1.ListProxiesRequest, limit i
 func (a *app) poolWorkersCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "workers",
-		Short: "List workers: session, snapshot, proxies they own",
+		Short: "List workers: session, snapshot, assigned proxies",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -109,7 +109,7 @@ func (a *app) poolWorkersCommand() *cobra.Command {
 				}
 				return a.answer(reply, func() []string {
 					if len(reply.GetWorkers()) == 0 {
-						return []string{"there are no workers"}
+						return []string{"no workers"}
 					}
 					return a.style().Workers(reply.GetWorkers(), a.now())
 				})
@@ -121,7 +121,7 @@ func (a *app) poolWorkersCommand() *cobra.Command {
 func (a *app) poolAvailabilityCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "availability",
-		Short: "Show how many proxies of each upstream are in which state",
+		Short: "Show proxy counts by upstream and state",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -131,7 +131,7 @@ func (a *app) poolAvailabilityCommand() *cobra.Command {
 				}
 				return a.answer(reply, func() []string {
 					if len(reply.GetUpstreams()) == 0 {
-						return []string{"there are no upstreams"}
+						return []string{"no upstreams"}
 					}
 					return a.style().Availability(reply.GetUpstreams())
 				})
@@ -144,9 +144,9 @@ func (a *app) poolDrainCommand() *cobra.Command {
 	request := &controlplanev1.BeginDrainRequest{}
 	cmd := &cobra.Command{
 		Use:   "drain PROXY",
-		Short: "Take a proxy from its worker, once nothing uses it",
-		Long: `Take a proxy from its worker, once nothing uses it. The command does not wait for
-that; asked again, it says how far it is.`,
+		Short: "Release a proxy from its worker once it is idle",
+		Long: `Release a proxy from its worker once it is idle. The command returns immediately; run
+it again to see the progress.`,
 		Args: positional("PROXY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.ProxyId = args[0]
@@ -159,7 +159,7 @@ that; asked again, it says how far it is.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&request.Reason, "reason", "", "for the audit log")
+	cmd.Flags().StringVar(&request.Reason, "reason", "", "reason to record in the audit log")
 	return cmd
 }
 
@@ -172,11 +172,11 @@ func (a *app) poolImportCommand() *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use:   "import UPSTREAM LIST",
-		Short: "Add the proxies of a list to an upstream, or make them last longer",
-		Long: `Add the proxies of a list, a file, to an upstream, or make those that are there last
-longer; "-" is stdin. A line is [scheme://]host:port, without credentials: those are named by
-the upstream's secretRef. Lines that do not hold are told by number, and the others
-are imported; the exit code is 1 when none was.`,
+		Short: "Import a proxy list into an upstream",
+		Long: `Import the proxies in the file LIST into an upstream; "-" reads stdin. Proxies that already
+exist have their expiry extended. Each line is [scheme://]host:port; credentials come from
+the upstream's secretRef. Invalid lines are reported by line number and skipped. The
+exit code is 1 if no line was imported.`,
 		Args: positional("UPSTREAM", "LIST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			raw, err := a.readInput(args[1])
@@ -186,7 +186,7 @@ are imported; the exit code is 1 when none was.`,
 			request.Upstream, request.List = args[0], string(raw)
 			if cmd.Flags().Changed("ttl") {
 				if ttl < time.Second {
-					return usage("--ttl is %s: allowed are 1s and more", ttl)
+					return usage("--ttl must be at least 1s, got %s", ttl)
 				}
 				request.Ttl = durationpb.New(ttl)
 			}
@@ -206,13 +206,13 @@ are imported; the exit code is 1 when none was.`,
 					if a.json {
 						kind = kindTold
 					}
-					return failed(kind, "no line of %d was imported", n)
+					return failed(kind, "imported 0 of %d lines", n)
 				}
 				return nil
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "how long they last (default: the upstream's)")
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "proxy lifetime (default: the upstream's)")
 	return cmd
 }
 
@@ -229,27 +229,27 @@ func (a *app) poolExtractCommand() *cobra.Command {
 	var remaining time.Duration
 	cmd := &cobra.Command{
 		Use:   "extract --upstream U|--routing R",
-		Short: "Take proxies out of the pool for good, with their credentials",
-		Long: `Take proxies out of the pool for good, with their credentials: nobody else is given
-them, and there is no way back. --key makes it safe to ask again: the same key has
-the same answer for a day. Without one the command makes one, and an error names it.
+		Short: "Permanently remove proxies from the pool and print them with credentials",
+		Long: `Permanently remove proxies from the pool for your exclusive use, and print them with
+their credentials. This cannot be undone. --key makes retries safe: the same key returns
+the same result for 24 hours. Without --key, a key is generated and included in errors.
 
   dona pool extract --upstream acme --count 2 --min-remaining 10m`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if (request.Upstream == "") == (request.Routing == "") {
-				return usage("dona pool extract wants --upstream or --routing, one of them")
+				return usage("specify exactly one of --upstream and --routing")
 			}
 			p, ok := protocols[protocol]
 			if !ok {
-				return usage("--protocol is %s: allowed are http, https and socks5", limits.Quote(protocol))
+				return usage("--protocol must be http, https or socks5, got %s", limits.Quote(protocol))
 			}
 			request.Protocol = p
 			if request.Count == 0 || request.Count > 100 {
-				return usage("--count is %d: allowed are 1 to 100", request.Count)
+				return usage("--count must be between 1 and 100, got %d", request.Count)
 			}
 			if remaining < 0 {
-				return usage("--min-remaining is %s: allowed are 0 and more", remaining)
+				return usage("--min-remaining must not be negative, got %s", remaining)
 			}
 			if remaining > 0 {
 				request.MinRemaining = durationpb.New(remaining)
@@ -270,13 +270,13 @@ the same answer for a day. Without one the command makes one, and an error names
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.Upstream, "upstream", "", "of this upstream")
-	fl.StringVar(&request.Routing, "routing", "", "of the upstreams of this routing")
-	fl.Uint32Var(&request.Count, "count", 1, "how many, 1 to 100")
-	fl.StringVar(&protocol, "protocol", "", "only http, https or socks5")
-	fl.DurationVar(&remaining, "min-remaining", 0, "only those that last at least this long")
-	fl.StringArrayVar(&labels, "label", nil, "NAME=VALUE that they have; may be repeated")
-	fl.StringVar(&request.IdempotencyKey, "key", "", "idempotency key: the same for the same extraction")
+	fl.StringVar(&request.Upstream, "upstream", "", "upstream to extract from")
+	fl.StringVar(&request.Routing, "routing", "", "routing whose upstreams to extract from")
+	fl.Uint32Var(&request.Count, "count", 1, "number of proxies, 1 to 100")
+	fl.StringVar(&protocol, "protocol", "", "filter by protocol: http, https or socks5")
+	fl.DurationVar(&remaining, "min-remaining", 0, "minimum remaining lifetime")
+	fl.StringArrayVar(&labels, "label", nil, "filter by NAME=VALUE; may be repeated")
+	fl.StringVar(&request.IdempotencyKey, "key", "", "idempotency key; reuse it to retry an extraction")
 	return cmd
 }
 
@@ -284,11 +284,11 @@ the same answer for a day. Without one the command makes one, and an error names
 func askAgain(err error, key string) error {
 	var f *failure
 	if !errors.As(err, &f) {
-		return fmt.Errorf("%w; ask again with --key %s", err, key)
+		return fmt.Errorf("%w; retry with --key %s", err, key)
 	}
 	switch f.kind {
 	case "UNAVAILABLE", "DEADLINE_EXCEEDED", "AWAY", "UNKNOWN", "INTERNAL", "CANCELLED":
-		f.msg += "; it may have been made: ask again with --key " + key
+		f.msg += "; the extraction may have succeeded: retry with --key " + key
 	}
 	return f
 }

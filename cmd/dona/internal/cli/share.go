@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) shareCommand() *cobra.Command {
-	return group("share", "Say who may watch a service",
+	return group("share", "Manage service discovery access control",
 		a.shareSetCommand(), a.shareShowCommand(), a.shareClearCommand())
 }
 
@@ -18,9 +18,9 @@ func (a *app) shareSetCommand() *cobra.Command {
 	request := &donav1.SetSharedServiceRequest{}
 	cmd := &cobra.Command{
 		Use:   "set SERVICE --consumer SERVICE",
-		Short: "Let only the named consumers watch a service, in the named regions",
-		Long: `Let only the named consumers watch a service, in the named regions. What is
-named takes the place of what was before. Streams of those shut out end at once.
+		Short: "Restrict discovery of a service to specific consumers and regions",
+		Long: `Restrict discovery of a service to specific consumers and regions. This replaces the
+existing rule. Watch streams of consumers that lose access are closed immediately.
 
   dona share set checkout --consumer shop,edge --region eu-west
   dona share set checkout --consumer '*' --region eu-west`,
@@ -28,7 +28,7 @@ named takes the place of what was before. Streams of those shut out end at once.
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]
 			if len(request.Consumers) == 0 {
-				return usage("--consumer is empty: name services, or '*' for all; dona share clear lets everyone watch again")
+				return usage("--consumer is required: specify services, or '*' for all; to remove the restriction, run dona share clear")
 			}
 			for _, consumer := range request.Consumers {
 				if err := limits.Service(consumer); consumer != "*" && err != nil {
@@ -47,15 +47,15 @@ named takes the place of what was before. Streams of those shut out end at once.
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringSliceVar(&request.Consumers, "consumer", nil, "a service that may watch, or '*'; may be repeated")
-	fl.StringSliceVar(&request.AllowedRegions, "region", nil, "the only regions it may watch from; may be repeated")
+	fl.StringSliceVar(&request.Consumers, "consumer", nil, "service allowed to watch, or '*'; may be repeated")
+	fl.StringSliceVar(&request.AllowedRegions, "region", nil, "region that consumers may watch from; may be repeated")
 	return cmd
 }
 
 func (a *app) shareShowCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show SERVICE",
-		Short: "Show who may watch a service",
+		Short: "Show which consumers may watch a service",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error { return a.showShared(c, args[0]) })
@@ -80,7 +80,7 @@ func (a *app) showShared(c *connection, service string) error {
 func (a *app) shareClearCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "clear SERVICE",
-		Short: "Let every workload watch a service again",
+		Short: "Allow every workload to watch a service",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {

@@ -22,11 +22,11 @@ func (a *app) statusCommand() *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
 		Use:   "status [SERVICE]",
-		Short: "Show a service: endpoints, weights, rollout, flags; without SERVICE all of them",
+		Short: "Show endpoints, weights, rollout and flags of one service or of all services",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				if watch {
-					return usage("dona status --watch wants a SERVICE")
+					return usage("dona status --watch requires a SERVICE")
 				}
 				return nil
 			}
@@ -48,14 +48,14 @@ func (a *app) statusCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on showing it as it changes")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch for changes")
 	return cmd
 }
 
 func (a *app) servicesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "services",
-		Short: "List the services the host knows",
+		Short: "List services",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -76,7 +76,7 @@ func (a *app) servicesCommand() *cobra.Command {
 
 // noService says that there is none, and how there comes to be one.
 func noService(c *connection) string {
-	return "the host at " + c.target + " knows no service yet: one appears with its first endpoint, flag or policy"
+	return "the host at " + c.target + " has no services yet; a service is created with its first endpoint, flag or policy"
 }
 
 // overview is the list of services, for people with the most important of each.
@@ -146,7 +146,7 @@ func (a *app) follow(c *connection, service string, see func(*donav1.StatusReply
 		}
 		if lost.IsZero() {
 			lost = a.now()
-			a.note("the host at " + c.target + " went away: waiting for it")
+			a.note("the host at " + c.target + " is unavailable; reconnecting")
 		}
 		if a.now().Sub(lost) > patience {
 			return c.refused(operation, err)
@@ -171,10 +171,10 @@ func readStatus(c *connection, service string, see func(*donav1.StatusReply) (bo
 		reply, err := stream.Recv()
 		if err != nil {
 			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				return status.Error(codes.DeadlineExceeded, "no first answer")
+				return status.Error(codes.DeadlineExceeded, "no initial response")
 			}
 			if errors.Is(err, io.EOF) {
-				return status.Error(codes.Unavailable, "the host ended the watch")
+				return status.Error(codes.Unavailable, "the host closed the watch stream")
 			}
 			return err
 		}

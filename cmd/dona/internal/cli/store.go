@@ -23,14 +23,14 @@ import (
 const checkWait = 65 * time.Second
 
 func (a *app) storeCommand() *cobra.Command {
-	return group("store", "Look at the host's store, check it, back it up, restore and adopt it",
+	return group("store", "Inspect, check, back up, restore and adopt the host's store",
 		a.storeInfoCommand(), a.storeCheckCommand(), a.storeAdoptCommand(), a.storeBackupCommand(), a.storeRestoreCommand())
 }
 
 func (a *app) storeInfoCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "info",
-		Short: "Show the store, what hard writes are worth, the other hosts, and alarms",
+		Short: "Show the store's state and durability, other hosts and alarms",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -48,18 +48,17 @@ func (a *app) storeAdoptCommand() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
 		Use:   "adopt --reason TEXT",
-		Short: "Go on from what a foreign store holds; what it lacks is given up",
-		Long: `Go on from what a foreign store holds: one on Redis that lost its data or was put
-back. What it lacks is given up: flags, policies and rollouts that are missing have to
-be made again. If its data can be brought back, do that instead. It is said at one
-host, any of those that share the store; the others follow. Who adopted and why is
-kept in the audit log.
+		Short: "Accept a foreign store's contents and give up the missing data",
+		Long: `Accept the contents of a foreign store: a Redis store that lost data or was restored
+from a backup. You must recreate any missing flags, policies and rollouts, so recover
+the data instead if you can. Run this against any one host that shares the store; the
+others follow. The caller and the reason are recorded in the audit log.
 
-  dona store adopt --reason 'the disk of the server is gone, there is no copy'`,
+  dona store adopt --reason 'Redis disk failed, no backup available'`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if strings.TrimSpace(reason) == "" {
-				return usage("--reason is empty: say why what the store lacks is given up; it is kept in the audit log")
+				return usage("--reason is required: explain for the audit log why the data loss is accepted")
 			}
 			if err := limits.Text(reason, limits.ReasonLen); err != nil {
 				return usage("--reason %v", err)
@@ -70,12 +69,12 @@ kept in the audit log.
 					return err
 				}
 				return a.answer(h, func() []string {
-					return append([]string{"adopted; the store goes on from what it holds", ""}, a.style().Host(h)...)
+					return append([]string{"adopted the store with its current contents", ""}, a.style().Host(h)...)
 				})
 			})
 		},
 	}
-	cmd.Flags().StringVar(&reason, "reason", "", "why what the store lacks is given up; for the audit log")
+	cmd.Flags().StringVar(&reason, "reason", "", "reason for accepting the data loss; recorded in the audit log")
 	return cmd
 }
 
@@ -84,15 +83,15 @@ func (a *app) storeCheckCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check [--data-dir DIR | --file FILE]",
 		Short: "Check every record and audit chain of the store",
-		Long: `Check that every record of every service parses and agrees with the others, and that
-every audit chain holds from its first entry to its head. The host does it, while
-everything goes on. With --data-dir it is done here, on the embedded store of a host
-that does not run, and with --file on a backup; nothing is changed, and the file
-itself is checked page by page, too. It exits with 1 when something does not hold.`,
+		Long: `Check that all service records are readable and consistent, and verify every audit chain
+from its first entry to its head. By default the host runs the check while it serves
+requests. Use --data-dir to check the embedded store of a stopped host, or --file to
+check a backup. These offline checks are read-only and also verify every page of the
+file. The exit code is 1 if a problem is found.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" && file != "" {
-				return usage("--data-dir and --file are two places: name one, or neither to ask the host")
+				return usage("--data-dir and --file are mutually exclusive; omit both to check the running host")
 			}
 			if dir != "" || file != "" {
 				where := file
@@ -106,17 +105,17 @@ itself is checked page by page, too. It exits with 1 when something does not hol
 				}); err != nil {
 					return err
 				}
-				return a.checked(r, "here, offline: "+where)
+				return a.checked(r, "offline: "+where)
 			}
 			if cmd.Flags().Changed("trust-domain") {
-				return usage("--trust-domain is for --data-dir and --file: the host knows its own")
+				return usage("--trust-domain requires --data-dir or --file")
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
 				if !cmd.Flags().Changed("timeout") {
 					c.timeout = checkWait
 				}
 				var r *donav1.CheckStoreReply
-				if err := a.busy(saying("the host at "+c.target+" checks its store"), func() (err error) {
+				if err := a.busy(saying("the host at "+c.target+" is checking its store"), func() (err error) {
 					r, err = call(c, "check", c.admin.CheckStore, &donav1.CheckStoreRequest{})
 					return err
 				}); err != nil {
@@ -127,9 +126,9 @@ itself is checked page by page, too. It exits with 1 when something does not hol
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&dir, "data-dir", "", "data directory of a host that does not run, with an embedded store")
+	fl.StringVar(&dir, "data-dir", "", "data directory of a stopped host with an embedded store")
 	fl.StringVar(&file, "file", "", "a backup of an embedded store")
-	fl.StringVar(&domain, "trust-domain", "dona.local", "trust domain of that host, with --data-dir and --file: part of every chain's beginning")
+	fl.StringVar(&domain, "trust-domain", "dona.local", "the host's trust domain, for verifying audit chains with --data-dir or --file")
 	return cmd
 }
 
@@ -140,9 +139,9 @@ func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 	}
 	if n := len(r.GetProblems()); n > 0 {
 		if a.json {
-			return &failure{code: ExitFailed, kind: kindTold, msg: "the store does not hold"}
+			return &failure{code: ExitFailed, kind: kindTold, msg: "store check failed"}
 		}
-		return failed("BROKEN", "the store does not hold: %d problems; restore a backup, or keep a copy of it and ask for help", n)
+		return failed("BROKEN", "store check failed: %d problems; keep a copy of the store for diagnosis and restore a backup", n)
 	}
 	return nil
 }
@@ -150,15 +149,15 @@ func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 func (a *app) storeBackupCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Write a copy of the host's embedded store to a file, while everything goes on",
-		Long: `Write a copy of the host's embedded store to a file, which must not be there yet. It
-is as of the newest hard write, the host goes on meanwhile, and the file appears when
-it is whole, with mode 0600: it holds all that the host knows. Hosts on Redis have no
-such backups: save the server's append-only directory.`,
+		Short: "Back up the embedded store of a running host",
+		Long: `Back up the embedded store of a running host to a new file. The backup includes the
+latest durable write. The file appears only when it is complete, with mode 0600.
+It does not include the CA key, the attestation key or archived audit segments; copy
+those separately. For Redis, back up the server's append-only directory instead.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := os.Lstat(args[0]); err == nil {
-				return usage("FILE %s exists: name another one, or move it away", limits.Quote(args[0]))
+				return usage("FILE %s already exists; move it or choose another name", limits.Quote(args[0]))
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
 				var size int64
@@ -183,7 +182,7 @@ such backups: save the server's append-only directory.`,
 // What comes is written to seen, too.
 func (c *connection) backup(name string, seen io.Writer) (size int64, digest string, err error) {
 	cannot := func(err error) error {
-		return failed("OUTPUT", "the backup cannot be written: %v", err)
+		return failed("OUTPUT", "cannot write the backup: %v", err)
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*") // 0600
 	if err != nil {
@@ -200,7 +199,7 @@ func (c *connection) backup(name string, seen io.Writer) (size int64, digest str
 		return 0, "", cannot(err)
 	}
 	if have := "sha256:" + hex.EncodeToString(sum.Sum(nil)); have != digest {
-		return 0, "", failed("DATA_LOSS", "the backup has the digest %s, the host says %s: nothing was written, try again", have, digest)
+		return 0, "", failed("DATA_LOSS", "backup digest is %s, but the host reported %s; nothing was written, try again", have, digest)
 	}
 	if err := errors.Join(tmp.Sync(), tmp.Close()); err != nil {
 		return 0, "", cannot(err)
@@ -227,7 +226,7 @@ func (c *connection) receiveBackup(w io.Writer) (size int64, digest string, err 
 		}
 		silent.Reset(c.timeout)
 		if digest != "" || len(chunk.GetData()) == 0 && chunk.GetDigest() == "" {
-			return 0, "", failed("DATA_LOSS", "the host at %s sends a backup that makes no sense; is it another version than this program?", c.target)
+			return 0, "", failed("DATA_LOSS", "the host at %s sent a malformed backup; check that its version matches this CLI", c.target)
 		}
 		if _, err := w.Write(chunk.GetData()); err != nil {
 			return 0, "", err
@@ -239,9 +238,9 @@ func (c *connection) receiveBackup(w io.Writer) (size int64, digest string, err 
 	case errors.Is(err, io.EOF) && digest != "":
 		return size, digest, nil
 	case errors.Is(err, io.EOF):
-		return 0, "", failed("DATA_LOSS", "the backup from %s ended early: nothing was written, try again", c.target)
+		return 0, "", failed("DATA_LOSS", "the backup from %s was truncated; nothing was written, try again", c.target)
 	case ctx.Err() != nil && c.ctx.Err() == nil:
-		return 0, "", failed("DEADLINE_EXCEEDED", "backup: nothing came from %s for %s; look at the host, or wait longer with --timeout", c.target, c.timeout)
+		return 0, "", failed("DEADLINE_EXCEEDED", "backup: no data from %s for %s; check the host or increase --timeout", c.target, c.timeout)
 	}
 	return 0, "", c.refused("backup", err)
 }
@@ -250,21 +249,20 @@ func (a *app) storeRestoreCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "restore FILE --data-dir DIR",
-		Short: "Make a data directory's store from a backup; the host must not run",
-		Long: `Make the embedded store of a data directory from a backup. The host must not run, and
-there must be no store in the directory: move the old one away first. The backup is
-checked as a host does at its start, and 2^32 is added to the revision, so that no
-version is given out twice; clients take what comes for newer than all they had.
+		Short: "Restore the embedded store of a stopped host from a backup",
+		Long: `Restore an embedded store from a backup. Stop the host and move the old store out of the
+way first. The backup is verified as at host startup. Its revision is increased by 2^32
+so that no version is reused and clients accept the restored state as newer.
 
   mv /var/lib/dona/store.db /var/lib/dona/store.db.old
   dona store restore backup.db --data-dir /var/lib/dona
 
-A store on Redis is restored by the server: put its append-only directory back, start
-it, and say "dona store adopt" at one host.`,
+For Redis, restore the server's append-only directory, start the server, and run
+"dona store adopt" against one host.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dir == "" {
-				return usage("--data-dir is needed: the data directory of the host")
+				return usage("--data-dir is required: specify the host's data directory")
 			}
 			if err := a.busy(saying("restoring "+args[0]), func() error { return restoreOffline(args[0], dir) }); err != nil {
 				return err
@@ -275,6 +273,6 @@ it, and say "dona store adopt" at one host.`,
 			return a.lines(fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")))
 		},
 	}
-	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the host, which must not run")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
 	return cmd
 }

@@ -40,7 +40,7 @@ func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.C
 func restoreOffline(file, dir string) error {
 	f, err := os.Open(file)
 	if err != nil {
-		return usage("FILE cannot be read: %v", err)
+		return usage("cannot read FILE: %v", err)
 	}
 	defer func() { _ = f.Close() }()
 	if err := embedded.Restore(dir, f); err != nil {

@@ -6,7 +6,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-var errNoHosts = failed("UNIMPLEMENTED", "hosts do not run on Windows: do this on the machine of the host")
+var errNoHosts = failed("UNIMPLEMENTED", "not supported on Windows; run this command on the host's machine")
 
 func checkOffline(context.Context, string, string, string) (*donav1.CheckStoreReply, error) {
 	return nil, errNoHosts

@@ -25,38 +25,38 @@ import (
 const defaultBootstrap = "127.0.0.1:7601"
 
 func (a *app) svidCommand() *cobra.Command {
-	return group("svid", "Issue identities: tokens, SVIDs, the authority, the Workload API",
-		group("token", "Make and revoke tokens, each good for one identity", a.tokenCreateCommand(), a.tokenRevokeCommand()),
+	return group("svid", "Manage identities: join tokens, SVIDs, the CA and the Workload API",
+		group("token", "Create and revoke join tokens", a.tokenCreateCommand(), a.tokenRevokeCommand()),
 		a.svidIssueCommand(), a.svidRenewCommand(), a.svidAgentCommand(),
-		group("ca", "Look at the authority that signs, and put another in its place", a.caStatusCommand(),
-			a.caStepCommand(donav1.RolloverCARequest_STEP_PREPARE, "prepare", "Make another authority and put it into bundles; it signs nothing yet",
-				`Make another authority and put it into bundles; it signs nothing yet. Workloads learn of
-it when they renew their SVIDs: wait as long as an SVID lives before it is activated,
-and have operators renew theirs with "dona svid renew".
-Hosts that share a store need its key, too: copy ca/<key id>.pem from the data
-directory of the host that made it into theirs.`),
-			a.caStepCommand(donav1.RolloverCARequest_STEP_ACTIVATE, "activate", "Have the prepared authority sign from now on",
-				`Have the prepared authority sign from now on. What the one before has signed stays valid
-until it expires, and that one stays in bundles until it is retired.`),
-			a.caStepCommand(donav1.RolloverCARequest_STEP_DROP, "drop", "Take the prepared authority out of bundles again; it has signed nothing",
-				`Take the prepared authority out of bundles again, such as one whose key is lost. It has
-signed nothing, so that nobody misses it. Its key is then removed.`),
-			a.caStepCommand(donav1.RolloverCARequest_STEP_RETIRE, "retire", "Take the old authority out of bundles, once all that it signed has expired",
-				`Take the old authority out of bundles. It is refused until the last SVID that it signed
-has expired; "dona svid ca status" says when. Its key is then removed.`)))
+		group("ca", "Inspect and rotate the certificate authority (CA)", a.caStatusCommand(),
+			a.caStepCommand(donav1.RolloverCARequest_STEP_PREPARE, "prepare", "Create a new CA and add it to the trust bundle",
+				`Create a new CA and add it to the trust bundle without activating it. Workloads receive
+the bundle when they renew their SVIDs, so wait one SVID lifetime before activating,
+and have operators run "dona svid renew".
+If several hosts share the store, copy ca/<key id>.pem from the data directory of the
+host that created the CA to each of the others.`),
+			a.caStepCommand(donav1.RolloverCARequest_STEP_ACTIVATE, "activate", "Start signing with the prepared CA",
+				`Start signing with the prepared CA. Existing SVIDs stay valid until they expire, and
+the old CA stays in the trust bundle until you retire it.`),
+			a.caStepCommand(donav1.RolloverCARequest_STEP_DROP, "drop", "Discard the prepared CA",
+				`Remove the prepared CA from the trust bundle and delete its key, for example to start
+over after losing the key. It has signed nothing, so no SVID is affected.`),
+			a.caStepCommand(donav1.RolloverCARequest_STEP_RETIRE, "retire", "Remove the old CA from the trust bundle after its SVIDs have expired",
+				`Remove the old CA from the trust bundle and delete its key. This is rejected until the
+last SVID it signed has expired; "dona svid ca status" shows that time.`)))
 }
 
 // identityFlags name an identity.
 type identityFlags struct{ service, path string }
 
 func (i *identityFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&i.service, "service", "", "the service whose identity it is")
-	cmd.Flags().StringVar(&i.path, "path", "", "another identity: ENV/worker/ID, ENV/checker/ID, admin/NAME or host/ID")
+	cmd.Flags().StringVar(&i.service, "service", "", "service name of the identity")
+	cmd.Flags().StringVar(&i.path, "path", "", "path of a non-service identity: ENV/worker/ID, ENV/checker/ID, admin/NAME or host/ID")
 }
 
 func (i *identityFlags) check() error {
 	if i.service != "" && i.path != "" {
-		return usage("--service and --path are two identities: name one")
+		return usage("--service and --path are mutually exclusive")
 	}
 	if i.service != "" {
 		if err := limits.Service(i.service); err != nil {
@@ -72,8 +72,8 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	var uses uint32
 	cmd := &cobra.Command{
 		Use:   "create (--service SERVICE | --path PATH) [--ttl D] [--uses N]",
-		Short: "Make a token; it is shown once",
-		Long: `Make a token that grants one identity. It is shown once: the host keeps a hash of it.
+		Short: "Create a join token; it is shown only once",
+		Long: `Create a join token for one identity. It is shown only once; the host stores its hash.
 
   dona svid token create --service checkout --ttl 10m
   dona svid token create --path admin/alice`,
@@ -83,13 +83,13 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 				return err
 			}
 			if who.service == "" && who.path == "" {
-				return usage("a token grants one identity: name it with --service or --path")
+				return usage("specify the token's identity with --service or --path")
 			}
 			if ttl < time.Second || ttl > limits.TokenTTL {
-				return usage("--ttl is %s: allowed are 1s to %s", ttl, limits.TokenTTL)
+				return usage("--ttl must be between 1s and %[2]s, got %[1]s", ttl, limits.TokenTTL)
 			}
 			if uses < 1 || uses > limits.TokenUses {
-				return usage("--uses is %d: allowed are 1 to %d", uses, limits.TokenUses)
+				return usage("--uses must be between 1 and %[2]d, got %[1]d", uses, limits.TokenUses)
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
 				t, err := call(c, "token", c.admin.CreateToken, &donav1.CreateTokenRequest{
@@ -106,15 +106,15 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 		},
 	}
 	who.add(cmd)
-	cmd.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long it may be used")
-	cmd.Flags().Uint32Var(&uses, "uses", 1, "how often it may be used")
+	cmd.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime")
+	cmd.Flags().Uint32Var(&uses, "uses", 1, "maximum number of uses")
 	return cmd
 }
 
 func (a *app) tokenRevokeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
-		Short: "Revoke a token; what was issued for it stays valid until it expires",
+		Short: "Revoke a token; SVIDs already issued with it are not affected",
 		Args:  positional("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -133,9 +133,9 @@ type tokenFlags struct{ text, file, bootstrap string }
 
 func (f *tokenFlags) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.text, "token", "", "the token (default $DONA_TOKEN); others on this machine may see it there")
-	fl.StringVar(&f.file, "token-file", "", "file with the token; read each time that one is needed")
-	fl.StringVar(&f.bootstrap, "bootstrap", "", "address of the bootstrap listener of a host (default $DONA_BOOTSTRAP, else "+defaultBootstrap+")")
+	fl.StringVar(&f.text, "token", "", "join token (default $DONA_TOKEN); visible to other users in the process list")
+	fl.StringVar(&f.file, "token-file", "", "file containing the join token; re-read on each use")
+	fl.StringVar(&f.bootstrap, "bootstrap", "", "address of the host's bootstrap listener (default $DONA_BOOTSTRAP, else "+defaultBootstrap+")")
 }
 
 // source returns what gives a token, nil when there is none, and where it is taken.
@@ -150,7 +150,7 @@ func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error)
 	text := cmp.Or(f.text, a.getenv("DONA_TOKEN"))
 	switch {
 	case f.file != "" && f.text != "":
-		return nil, "", usage("--token and --token-file are two tokens: give one")
+		return nil, "", usage("--token and --token-file are mutually exclusive")
 	case f.file != "":
 		return func(context.Context) (string, error) {
 			raw, err := os.ReadFile(f.file)
@@ -171,9 +171,9 @@ func (a *app) svidIssueCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "issue --token TOKEN --out DIR",
-		Short: "Get an SVID for a token, into a folder",
-		Long: `Get an SVID for one use of a token. The key is made here and never leaves; cert.pem,
-key.pem and bundle.pem are written into the folder, for their owner only.
+		Short: "Exchange a join token for an SVID",
+		Long: `Exchange one use of a join token for an SVID. The private key is generated locally and
+never sent. cert.pem, key.pem and bundle.pem are written with owner-only permissions.
 
   dona svid issue --token "$TOKEN" --out ./checkout-identity`,
 		Args: positional(),
@@ -186,10 +186,10 @@ key.pem and bundle.pem are written into the folder, for their owner only.
 				return err
 			}
 			if token == nil {
-				return usage("there is no token: give one with --token, --token-file or DONA_TOKEN; \"dona svid token create\" makes it")
+				return usage("no token specified; set --token, --token-file or DONA_TOKEN (create one with \"dona svid token create\")")
 			}
 			if out == "" {
-				return usage("--out is empty: name the folder for the files")
+				return usage("--out is required: specify the output directory")
 			}
 			text, err := token(cmd.Context())
 			if err != nil {
@@ -202,29 +202,29 @@ key.pem and bundle.pem are written into the folder, for their owner only.
 				return noSVID(bootstrap, err)
 			}
 			if err := identity.Save(out, s); err != nil {
-				return failed("OUTPUT", "the SVID cannot be written: %v", err)
+				return failed("OUTPUT", "cannot write the SVID: %v", err)
 			}
 			return a.tellSVID(s, "dir", out)
 		},
 	}
 	who.add(cmd)
 	from.add(cmd)
-	cmd.Flags().StringVar(&out, "out", "", "folder for the files; made with mode 0700")
+	cmd.Flags().StringVar(&out, "out", "", "output directory; created with mode 0700")
 	return cmd
 }
 
 func (a *app) svidRenewCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew --identity DIR",
-		Short: "Get the next SVID for the one in a folder, and the newest bundle, into it",
-		Long: `Get the next SVID for the one in the folder that --identity or DONA_IDENTITY names, and
-the newest bundle, into that folder. It needs no token as long as the one there is
-valid. Before an authority is activated, every operator does this once.`,
+		Short: "Renew an SVID and update its trust bundle",
+		Long: `Renew the SVID in the --identity or DONA_IDENTITY directory and update its trust bundle.
+No token is required while the current SVID is valid. During CA rotation, every operator
+must run this before the new CA is activated.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir := cmp.Or(a.identity, a.getenv("DONA_IDENTITY"))
 			if dir == "" {
-				return usage("there is no identity to renew: name its folder with --identity or DONA_IDENTITY")
+				return usage("no identity to renew; set --identity or DONA_IDENTITY")
 			}
 			hosts, err := a.hostAddress()
 			if err != nil {
@@ -232,7 +232,7 @@ valid. Before an authority is activated, every operator does this once.`,
 			}
 			files, err := svidfile.Open(dir, svidfile.Options{})
 			if err != nil {
-				return configuration("the identity: %v", err)
+				return configuration("cannot load the client certificate: %v", err)
 			}
 			defer func() { _ = files.Close() }()
 			ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
@@ -242,7 +242,7 @@ valid. Before an authority is activated, every operator does this once.`,
 				return noSVID(hosts, err)
 			}
 			if err := identity.Save(dir, s); err != nil {
-				return failed("OUTPUT", "the SVID cannot be written: %v", err)
+				return failed("OUTPUT", "cannot write the SVID: %v", err)
 			}
 			return a.tellSVID(s, "dir", dir)
 		},
@@ -265,18 +265,18 @@ func noSVID(issuer string, err error) error {
 	}
 	var answered interface{ GRPCStatus() *status.Status } // the host's own words, without what was put before them
 	if !errors.As(err, &answered) {
-		return failed("FAILED", "no SVID: %v", err)
+		return failed("FAILED", "cannot get an SVID: %v", err)
 	}
 	st := answered.GRPCStatus()
 	switch {
 	case st.Code() == codes.Unavailable:
-		return failed("AWAY", "no SVID: nobody issues any at %s; a token is taken by the bootstrap listener that --bootstrap or DONA_BOOTSTRAP names, an SVID is renewed by --host (%s)", issuer, st.Message())
+		return failed("AWAY", "cannot get an SVID: no issuer at %s; check --bootstrap or DONA_BOOTSTRAP when using a token, or --host when renewing (%s)", issuer, st.Message())
 	case st.Code() == codes.DeadlineExceeded:
-		return failed("DEADLINE_EXCEEDED", "no SVID: no answer from %s in time", issuer)
+		return failed("DEADLINE_EXCEEDED", "cannot get an SVID: request to %s timed out", issuer)
 	case st.Code() == codes.InvalidArgument:
-		return &failure{code: ExitUsage, kind: "INVALID_ARGUMENT", msg: "no SVID: " + st.Message()}
+		return &failure{code: ExitUsage, kind: "INVALID_ARGUMENT", msg: "cannot get an SVID: " + st.Message()}
 	}
-	return failed(codeName(st.Code()), "no SVID: %s", st.Message())
+	return failed(codeName(st.Code()), "cannot get an SVID: %s", st.Message())
 }
 
 func (a *app) svidAgentCommand() *cobra.Command {
@@ -285,15 +285,15 @@ func (a *app) svidAgentCommand() *cobra.Command {
 	var socket, out string
 	cmd := &cobra.Command{
 		Use:   "agent --socket PATH --token TOKEN [--out DIR]",
-		Short: "Keep an SVID fresh and serve it over the SPIFFE Workload API",
-		Long: `Keep an SVID fresh and serve it to the programs of this user over the SPIFFE Workload
-API, on a unix socket for its owner only, until interrupted. Any SPIFFE client takes it:
+		Short: "Renew an SVID automatically and serve it over the SPIFFE Workload API",
+		Long: `Renew an SVID automatically and serve it over the SPIFFE Workload API until interrupted.
+The Unix socket is accessible only to the current user and works with any SPIFFE client:
 
   dona svid agent --socket /run/user/1000/dona/agent.sock --token-file token &
   export SPIFFE_ENDPOINT_SOCKET=unix:///run/user/1000/dona/agent.sock
 
-It is renewed at the hosts that --host names. With --out it is also kept in a folder,
-where the next start finds it.`,
+Renewals use the hosts in --host. With --out, the SVID is also saved to a directory
+and reused after a restart.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := who.check(); err != nil {
@@ -309,9 +309,9 @@ where the next start finds it.`,
 			}
 			switch {
 			case socket == "":
-				return usage("--socket is empty: name the path of the socket")
+				return usage("--socket is required: specify the socket path")
 			case token == nil && out == "":
-				return usage("there is no token: give one with --token, --token-file or DONA_TOKEN; \"dona svid token create\" makes it")
+				return usage("no token specified; set --token, --token-file or DONA_TOKEN (create one with \"dona svid token create\")")
 			}
 			return a.serveSVID(cmd.Context(), socket, identity.Config{
 				Hosts: hosts, Bootstrap: bootstrap, Service: who.service, Path: who.path, Token: token, Dir: out,
@@ -321,15 +321,15 @@ where the next start finds it.`,
 	}
 	who.add(cmd)
 	from.add(cmd)
-	cmd.Flags().StringVar(&socket, "socket", "", "path of the socket; its folder is made with mode 0700")
-	cmd.Flags().StringVar(&out, "out", "", "folder to keep the SVID in")
+	cmd.Flags().StringVar(&socket, "socket", "", "socket path; its directory is created with mode 0700")
+	cmd.Flags().StringVar(&out, "out", "", "directory to save the SVID in")
 	return cmd
 }
 
 func (a *app) serveSVID(ctx context.Context, socket string, config identity.Config) error {
 	listener, err := agent.Listen(socket)
 	if err != nil {
-		return &failure{code: ExitRefused, kind: "REFUSED", msg: fmt.Sprintf("the socket %s cannot be opened: %v", render.Clean(socket), err)}
+		return &failure{code: ExitRefused, kind: "REFUSED", msg: fmt.Sprintf("cannot open socket %s: %v", render.Clean(socket), err)}
 	}
 	defer func() { _ = listener.Close() }()
 	first, cancel := context.WithTimeout(ctx, a.timeout)
@@ -344,7 +344,7 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 		return err
 	}
 	if err := agent.Serve(ctx, listener, svid); err != nil {
-		return failed("FAILED", "the Workload API: %v", err)
+		return failed("FAILED", "cannot serve the Workload API: %v", err)
 	}
 	return ctx.Err()
 }
@@ -352,7 +352,7 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 func (a *app) caStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show which authority signs, which is prepared, and which is old",
+		Short: "Show the active, prepared and old CAs",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -361,7 +361,7 @@ func (a *app) caStatusCommand() *cobra.Command {
 					return err
 				}
 				if h.GetCa() == nil {
-					return failed("FAILED_PRECONDITION", "the host at %s issues no identities: start it with --bootstrap-listen, such as %s", c.target, defaultBootstrap)
+					return failed("FAILED_PRECONDITION", "the host at %s does not issue identities; start it with --bootstrap-listen, such as %s", c.target, defaultBootstrap)
 				}
 				return a.answer(h.GetCa(), func() []string { return caLines(h.GetCa()) })
 			})
@@ -374,7 +374,7 @@ func (a *app) caStepCommand(step donav1.RolloverCARequest_Step, name, short, lon
 		Use: name, Short: short, Long: long, Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
-				s, err := call(c, name+" of an authority", c.admin.RolloverCA, &donav1.RolloverCARequest{Step: step})
+				s, err := call(c, name+" CA", c.admin.RolloverCA, &donav1.RolloverCARequest{Step: step})
 				if err != nil {
 					return err
 				}

@@ -27,7 +27,7 @@ type attested struct {
 // attestation fetches the signed reports of all of the above, verifies them with
 // the key that the host wrote at its first start, changes a byte and verifies again.
 func (s *stage) attestation(ctx context.Context) error {
-	s.story.chapter("5. What happened, signed")
+	s.story.chapter("5. A signed audit report")
 	text, err := os.ReadFile(filepath.Join(s.dir, "data", "attestation.pem"))
 	if err != nil {
 		return fmt.Errorf("attestation: %w", err)
@@ -47,7 +47,7 @@ func (s *stage) attestation(ctx context.Context) error {
 	result, err := attest.Verify(pages, o)
 	if err != nil {
 		f.err = err
-		return fmt.Errorf("the attestation does not verify: %w", err)
+		return fmt.Errorf("attestation verification failed: %w", err)
 	}
 	f.entries = result.Entries
 	r, err := attest.Parse(pages[0].Report)
@@ -61,7 +61,7 @@ func (s *stage) attestation(ctx context.Context) error {
 		}
 		f.told[e.Kind] = true
 	}
-	s.story.tell("the signed report of all this has entries %d to %d; checked without the host: signature, order, every hash", result.FirstSeq, result.LastSeq)
+	s.story.tell("the signed report has entries %d to %d; signature, order and hashes verified offline", result.FirstSeq, result.LastSeq)
 
 	// A forger of the entry in the middle: one byte, as small as a lie can be.
 	at := len(r.Entries) / 2
@@ -73,7 +73,7 @@ func (s *stage) attestation(ctx context.Context) error {
 	var fault *attest.Fault
 	if errors.As(f.foundErr, &fault) {
 		f.found = fault.Seq
-		s.story.tell("one byte of entry %d changed: entry %d is named", f.changed, f.found)
+		s.story.tell("changed one byte of entry %d: verification fails at entry %d", f.changed, f.found)
 	}
 	return nil
 }
@@ -106,21 +106,21 @@ func (s *stage) reports(ctx context.Context, nonce string) (pages []attest.Page,
 func proven(f *attested) Claim {
 	switch {
 	case f.err != nil:
-		return Claim{false, "the attestation does not verify: " + f.err.Error()}
+		return Claim{false, "attestation verification failed: " + f.err.Error()}
 	case f.entries == 0:
 		return Claim{false, "the attestation is empty"}
 	}
 	for _, kind := range []string{"rollout.start", "rollout.hold", "rollout.promote", "rollout.rollback"} {
 		if !f.told[kind] {
-			return Claim{false, "the attestation verifies and does not tell of a " + kind}
+			return Claim{false, "the attestation is valid but has no entry of kind " + kind}
 		}
 	}
 	switch {
 	case f.foundErr == nil:
-		return Claim{false, fmt.Sprintf("a byte of entry %d was changed, and it still verifies", f.changed)}
+		return Claim{false, fmt.Sprintf("verification missed a changed byte in entry %d", f.changed)}
 	case f.found != f.changed:
-		return Claim{false, fmt.Sprintf("a byte of entry %d was changed, and entry %d is named: %v", f.changed, f.found, f.foundErr)}
+		return Claim{false, fmt.Sprintf("a byte of entry %d was changed, but verification reported entry %d: %v", f.changed, f.found, f.foundErr)}
 	}
-	return Claim{true, fmt.Sprintf("the signed attestation of all this verifies without the host (%d entries, the promotion and the rollback among them); one changed byte is caught, and its entry, %d, named",
+	return Claim{true, fmt.Sprintf("the signed attestation verifies offline (%d entries, including the promotion and the rollback); a changed byte was detected in entry %d",
 		f.entries, f.changed)}
 }

@@ -73,11 +73,11 @@ func held(seen []sighting, f *facts) Claim {
 		case next < 0:
 			return Claim{false, "the rollout stayed HOLDING after the analysis plugin was killed"}
 		case s.canary != s.percent || slices.ContainsFunc(rest[:next], func(r sighting) bool { return r.canary != s.canary }):
-			return Claim{false, fmt.Sprintf("the weights moved while HOLDING: %s", course(seen))}
+			return Claim{false, fmt.Sprintf("the weights changed while HOLDING: %s", course(seen))}
 		case f.reborn == 0 || f.reborn == f.killed:
-			return Claim{false, fmt.Sprintf("the analysis plugin did not come back: pid %d was killed, now it is %d", f.killed, f.reborn)}
+			return Claim{false, fmt.Sprintf("the analysis plugin did not restart: killed pid %d, current pid %d", f.killed, f.reborn)}
 		}
-		return Claim{true, fmt.Sprintf("HOLDING at %d %% for %s while the analysis plugin was dead (kill -9 %d); went on by itself with pid %d",
+		return Claim{true, fmt.Sprintf("HOLDING at %d %% for %s while the analysis plugin was down (kill -9 %d); resumed automatically with pid %d",
 			s.percent, render.Seconds(rest[next].at.Sub(s.at)), f.killed, f.reborn)}
 	}
 	return Claim{false, "no HOLDING was seen after the analysis plugin was killed: " + course(seen)}
@@ -91,17 +91,17 @@ func survived(f *facts) Claim {
 	weights := slices.EqualFunc(before.GetWeights(), after.GetWeights(), func(a, b *donav1.VariantWeight) bool { return proto.Equal(a, b) })
 	switch {
 	case f.alone == 0:
-		return Claim{false, "no request was answered while the host was dead"}
+		return Claim{false, "no request was served while the host was down"}
 	case !weights:
-		return Claim{false, fmt.Sprintf("the weights changed over the host's restart: %v, then %v", before.GetWeights(), after.GetWeights())}
+		return Claim{false, fmt.Sprintf("the weights changed across the host restart: %v, then %v", before.GetWeights(), after.GetWeights())}
 	case !quarantine:
-		return Claim{false, fmt.Sprintf("the quarantine changed over the host's restart: %v, then %v", before.GetQuarantinedVariants(), after.GetQuarantinedVariants())}
+		return Claim{false, fmt.Sprintf("the quarantine changed across the host restart: %v, then %v", before.GetQuarantinedVariants(), after.GetQuarantinedVariants())}
 	case after.GetVersion() < before.GetVersion():
-		return Claim{false, fmt.Sprintf("the version fell over the host's restart: %d, then %d", before.GetVersion(), after.GetVersion())}
+		return Claim{false, fmt.Sprintf("the version decreased across the host restart: %d, then %d", before.GetVersion(), after.GetVersion())}
 	case f.after.GetRollout().GetId() != f.before.GetRollout().GetId() || f.after.GetRollout().GetState() != f.before.GetRollout().GetState():
-		return Claim{false, "the host forgot the rollout when it was killed"}
+		return Claim{false, "the host lost the rollout when it was killed"}
 	}
-	return Claim{true, fmt.Sprintf("the host was dead (kill -9) for %s, and %d requests were answered in the first %s of that; it came back with the same weights, quarantine and rollout",
+	return Claim{true, fmt.Sprintf("the host was down (kill -9) for %s, and %d requests were served in the first %s; it restarted with the same weights, quarantine and rollout",
 		render.Seconds(f.backAfter), f.alone, render.Seconds(f.aloneFor))}
 }
 
@@ -118,9 +118,9 @@ func rolledBack(seen []sighting, reply *donav1.StatusReply, f *facts) Claim {
 	case !slices.Contains(reply.GetConfig().GetQuarantinedVariants(), "v3"):
 		return Claim{false, "the bad canary v3 is ROLLED_BACK and not quarantined"}
 	case f.ended && (since <= 0 || v3.last.After(f.rolledBack)):
-		return Claim{false, fmt.Sprintf("requests since the rollback: %d, and the last to v3 %s after it", since, v3.last.Sub(f.rolledBack))}
+		return Claim{false, fmt.Sprintf("requests since the rollback: %d; v3 received its last request %s after the rollback", since, v3.last.Sub(f.rolledBack))}
 	}
-	return Claim{true, fmt.Sprintf("the bad canary v3 was ROLLED_BACK at %d %% after %d requests (%d of them answered 5xx) and quarantined; %d requests since, none to v3",
+	return Claim{true, fmt.Sprintf("the bad canary v3 was ROLLED_BACK at %d %% after %d requests (%d returned 5xx) and quarantined; %d requests since, none to v3",
 		steps[last.step], v3.requests, v3.errors, since)}
 }
 
@@ -137,14 +137,14 @@ func (s *stage) requests() []Claim {
 	for _, name := range []string{"v1", "v2", "v3"} {
 		served = append(served, fmt.Sprintf("%s %d", name, t.variants[name].requests))
 	}
-	text := fmt.Sprintf("failed requests: %d of %d (%s; the bad variant's %d 5xx answers are not among them)",
+	text := fmt.Sprintf("failed requests: %d of %d (%s; excluding %d 5xx responses from the bad variant)",
 		t.failed, t.requests, strings.Join(served, ", "), t.variants["v3"].errors)
 	if t.failed > 0 {
 		text += ": " + strings.Join(t.failures, "; ")
 	}
 	out := []Claim{{t.failed == 0 && t.requests > 0, text}}
 	if bad > 0 {
-		out = append(out, Claim{false, fmt.Sprintf("the good variants answered %d requests with 5xx", bad)})
+		out = append(out, Claim{false, fmt.Sprintf("the good variants returned 5xx for %d requests", bad)})
 	}
 	return out
 }
@@ -163,7 +163,7 @@ func course(seen []sighting) string {
 		parts = append(parts, fmt.Sprintf("%s at %d %%", render.State(s.state), s.percent))
 	}
 	if len(parts) == 0 {
-		return "nothing was seen of it"
+		return "no rollout state was observed"
 	}
-	return "seen were " + strings.Join(slices.Compact(parts), ", ")
+	return "observed " + strings.Join(slices.Compact(parts), ", ")
 }

@@ -35,7 +35,7 @@ func want(t *testing.T, c Claim, ok bool, text string) {
 func TestPromoted(t *testing.T) {
 	all := []sighting{at(0, progressing, 0, 10), at(4, progressing, 1, 50), at(8, progressing, 2, 100), at(12, promotedSt, 2, 100)}
 	want(t, promoted(all), true, "PROMOTED through 10 %, 50 %, 100 %")
-	want(t, promoted(nil), false, "nothing was seen")
+	want(t, promoted(nil), false, "no rollout state was observed")
 	want(t, promoted(all[:3]), false, "not PROMOTED")
 	want(t, promoted([]sighting{all[0], all[2], all[3]}), false, "not PROMOTED")
 	light := append([]sighting{}, all...)
@@ -56,8 +56,8 @@ func TestHeld(t *testing.T) {
 	want(t, held([]sighting{before, at(3, holding, 1, 50), on}, f), false, "no HOLDING")
 	moved := at(9, holding, 1, 50)
 	moved.canary = 100
-	want(t, held([]sighting{before, hold, moved, on}, f), false, "weights moved")
-	want(t, held([]sighting{before, hold, on}, &facts{killed: 11, reborn: 11, killedAt: f.killedAt}), false, "did not come back")
+	want(t, held([]sighting{before, hold, moved, on}, f), false, "weights changed")
+	want(t, held([]sighting{before, hold, on}, &facts{killed: 11, reborn: 11, killedAt: f.killedAt}), false, "did not restart")
 }
 
 func TestProven(t *testing.T) {
@@ -67,12 +67,12 @@ func TestProven(t *testing.T) {
 	}
 	want(t, proven(good()), true, "40 entries")
 	for text, change := range map[string]func(*attested){
-		"does not verify":             func(f *attested) { f.err = errors.New("no") },
+		"verification failed":             func(f *attested) { f.err = errors.New("no") },
 		"is empty":                    func(f *attested) { f.entries = 0 },
-		"not tell of a rollout.start": func(f *attested) { delete(f.told, "rollout.start") },
+		"no entry of kind rollout.start": func(f *attested) { delete(f.told, "rollout.start") },
 		"of a rollout.rollback":       func(f *attested) { delete(f.told, "rollout.rollback") },
-		"still verifies":              func(f *attested) { f.foundErr = nil },
-		"entry 21 is named":           func(f *attested) { f.found = 21 },
+		"missed a changed byte":              func(f *attested) { f.foundErr = nil },
+		"reported entry 21":           func(f *attested) { f.found = 21 },
 	} {
 		f := good()
 		change(f)
@@ -96,9 +96,9 @@ func TestSurvived(t *testing.T) {
 	for text, change := range map[string]func(*facts){
 		"no request":     func(f *facts) { f.alone = 0 },
 		"weights":        func(f *facts) { f.after = reply(9, 50, "v3", "r-1") },
-		"version fell":   func(f *facts) { f.after = reply(6, 100, "v3", "r-1") },
+		"version decreased":   func(f *facts) { f.after = reply(6, 100, "v3", "r-1") },
 		"quarantine":     func(f *facts) { f.after = reply(9, 100, "v1", "r-1") },
-		"forgot the rol": func(f *facts) { f.after = reply(9, 100, "v3", "r-2") },
+		"lost the rol": func(f *facts) { f.after = reply(9, 100, "v3", "r-2") },
 	} {
 		f := good
 		change(&f)
@@ -113,7 +113,7 @@ func TestRolledBack(t *testing.T) {
 		ended: true, rolledBack: origin.Add(4 * time.Second), sinceRollback: 100,
 		end: totals{requests: 600, variants: map[string]tally{"v3": {requests: 10, errors: 3, last: origin.Add(2 * time.Second)}}},
 	}
-	want(t, rolledBack([]sighting{end}, reply, &good), true, "after 10 requests (3 of them answered 5xx) and quarantined; 500 requests since, none to v3")
+	want(t, rolledBack([]sighting{end}, reply, &good), true, "after 10 requests (3 returned 5xx) and quarantined; 500 requests since, none to v3")
 	want(t, rolledBack([]sighting{at(3, promotedSt, 2, 100)}, reply, &good), false, "not ROLLED_BACK")
 	heavy := end
 	heavy.canary = 10
@@ -134,7 +134,7 @@ func TestFailedRequestsAreCounted(t *testing.T) {
 	s.traffic.count("v3", false, origin, time.Millisecond)
 	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; the bad variant's 1 5xx")
 	s.traffic.count("v2", false, origin, time.Millisecond)
-	want(t, s.requests()[1], false, "good variants answered 1")
+	want(t, s.requests()[1], false, "good variants returned 5xx for 1")
 	s.traffic.fail("v1-a: connection refused")
 	want(t, s.requests()[0], false, "failed requests: 1 of 4")
 }

@@ -42,7 +42,7 @@ type Options struct {
 }
 
 // ErrUnfulfilled says that something which the demo shows did not happen.
-var ErrUnfulfilled = errors.New("the demo did not show what it promises")
+var ErrUnfulfilled = errors.New("one or more demo checks failed")
 
 // Report is the summary of a demo that was played to its end.
 type Report struct {
@@ -58,9 +58,9 @@ type Report struct {
 func Run(ctx context.Context, o Options) (*Report, error) {
 	dir, err := os.MkdirTemp("", "dona-demo-")
 	if err != nil {
-		return nil, fmt.Errorf("demo: no temporary directory: %w", err)
+		return nil, fmt.Errorf("demo: cannot create a temporary directory: %w", err)
 	}
-	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("it was not over after %s", longest))
+	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("timed out after %s", longest))
 	defer cancel()
 
 	s := &stage{
@@ -93,7 +93,7 @@ func (s *stage) judge(playErr error, left []string) (*Report, error) {
 		claims = append(claims, Claim{false, playErr.Error()})
 	}
 	if len(left) == 0 {
-		claims = append(claims, Claim{true, "every process has ended"})
+		claims = append(claims, Claim{true, "all processes have exited"})
 	}
 	for _, l := range left {
 		claims = append(claims, Claim{false, l})
@@ -104,12 +104,12 @@ func (s *stage) judge(playErr error, left []string) (*Report, error) {
 	}
 	if ok {
 		if err := os.RemoveAll(s.dir); err != nil {
-			claims, ok = append(claims, Claim{false, "the temporary directory stays: " + err.Error()}), false
+			claims, ok = append(claims, Claim{false, "cannot remove the temporary directory: " + err.Error()}), false
 		}
 	}
 	var failed []string
 	s.story.blank()
-	s.story.line(s.story.style.Bold("What was seen"))
+	s.story.line(s.story.style.Bold("Results"))
 	for _, c := range claims {
 		mark := s.story.style.Good("  ok    ")
 		if !c.OK {
@@ -120,7 +120,7 @@ func (s *stage) judge(playErr error, left []string) (*Report, error) {
 	}
 	report := &Report{OK: ok, Seconds: s.story.elapsed().Seconds(), Seen: claims}
 	if ok {
-		s.story.line(fmt.Sprintf("\nIt took %s. Next: start a host with \"dona-host --dev\" and try \"dona --help\".", render.Seconds(s.story.elapsed())))
+		s.story.line(fmt.Sprintf("\nFinished in %s. Next: start a host with \"dona-host --dev\" and try \"dona --help\".", render.Seconds(s.story.elapsed())))
 		return report, nil
 	}
 	s.story.line("\nThe logs are in " + s.dir)

@@ -67,7 +67,7 @@ func answerQuery(w http.ResponseWriter, r *http.Request, source func(string) (ti
 	if match == nil {
 		reply(http.StatusBadRequest, map[string]any{
 			"status": "error", "errorType": "bad_data",
-			"error": "this server knows one query: " + query("VARIANT"),
+			"error": "the only supported query is: " + query("VARIANT"),
 		})
 		return
 	}

@@ -128,7 +128,7 @@ func (o *observer) until(ctx context.Context, limit time.Duration, what string, 
 		case <-changed:
 		case <-look.C:
 		case <-ctx.Done():
-			return reply, fmt.Errorf("was waiting for %s: %w", what, ctx.Err())
+			return reply, fmt.Errorf("waiting for %s: %w", what, ctx.Err())
 		}
 	}
 }

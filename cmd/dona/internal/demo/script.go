@@ -70,7 +70,7 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}
-	s.story.tell("the host answers on %s (pid %d)", s.ports.grpc, s.host.PID())
+	s.story.tell("the host is listening on %s (pid %d)", s.ports.grpc, s.host.PID())
 
 	watch, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopWatch = stop
@@ -98,7 +98,7 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	sending, stopTraffic := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopTraffic = stopTraffic
 	s.background.Go(func() { s.traffic.run(sending) })
-	s.story.tell("a client sends about %d requests a second; the SDK in it decides each one", int(workers*time.Second/every))
+	s.story.tell("a client sends about %d requests per second, each routed by the SDK", int(workers*time.Second/every))
 	return nil
 }
 
@@ -140,13 +140,13 @@ func (s *stage) follow(ctx context.Context, limit time.Duration, id, what string
 
 // goodCanary promotes v2, and kills the analysis plugin on the way.
 func (s *stage) goodCanary(ctx context.Context) error {
-	s.story.chapter("2. A good canary, and its analysis plugin is killed half-way")
+	s.story.chapter("2. A good canary whose analysis plugin is killed mid-rollout")
 	id, err := s.start(ctx, "v2", "v1")
 	if err != nil {
 		return err
 	}
 	s.facts.good = id
-	s.story.tell("rollout of v2 through %s, %s each, at most 5 %% errors, p95 at most %d ms; v2 does not run yet", percents(), render.Seconds(stepTime), maxP95)
+	s.story.tell("rollout of v2 through %s, %s each, at most 5 %% errors, p95 at most %d ms; v2 is not running yet", percents(), render.Seconds(stepTime), maxP95)
 	if err := s.startVariant("v2", 0); err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (s *stage) goodCanary(ctx context.Context) error {
 		return err
 	}
 	if st, _ := s.seen.newest(); st.GetRollout().GetState() == donav1.RolloutStatus_STATE_HOLDING {
-		s.story.tell("HOLDING: a step's time is over and nothing measured it, so nothing moves")
+		s.story.tell("HOLDING: the step duration elapsed without analysis data, so the weights stay unchanged")
 	}
 	err = s.follow(ctx, 40*time.Second, id, "v2 to be PROMOTED", func(st *donav1.RolloutStatus) bool { return render.Ended(st.GetState()) })
 	if err != nil {
@@ -179,7 +179,7 @@ func (s *stage) goodCanary(ctx context.Context) error {
 	s.facts.reborn = int(p.GetPid())
 	s.story.settle()
 	reply, _ := s.seen.newest()
-	s.story.tell("v2 is %s; the plugin had come back by itself (pid %d)", render.State(reply.GetRollout().GetState()), p.GetPid())
+	s.story.tell("v2 is %s; the plugin restarted automatically (pid %d)", render.State(reply.GetRollout().GetState()), p.GetPid())
 	return nil
 }
 
@@ -200,16 +200,16 @@ func (s *stage) killPlugin(ctx context.Context) error {
 	}
 	pid := int(p.GetPid())
 	if pid <= 0 {
-		return fmt.Errorf("the analysis plugin has no process: it is %s %s", p.GetState(), p.GetReason())
+		return fmt.Errorf("the analysis plugin is not running: %s %s", p.GetState(), p.GetReason())
 	}
 	if runtime.GOOS == "linux" && !descends(pid, s.host.PID()) {
-		return fmt.Errorf("pid %d, said to be the analysis plugin, is no process of this host: it is left alone", pid)
+		return fmt.Errorf("not killing pid %d: it was reported as the analysis plugin but does not belong to this host", pid)
 	}
 	if err := spawn.Kill(pid); err != nil {
 		return fmt.Errorf("kill -9 of the analysis plugin: %w", err)
 	}
 	s.facts.killed, s.facts.killedAt = pid, time.Now()
-	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the analysis plugin is gone", pid)))
+	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the analysis plugin is down", pid)))
 	return nil
 }
 
@@ -228,28 +228,28 @@ func descends(pid, of int) bool {
 
 // hostRestart kills the host and starts it again while requests go on.
 func (s *stage) hostRestart(ctx context.Context) error {
-	s.story.chapter("4. The host is killed; requests go on")
+	s.story.chapter("4. The host is killed; requests continue")
 	before, _ := s.seen.newest()
 	s.facts.before = before
 	pid := s.host.PID()
 	s.host.Kill()
 	died := time.Now()
 	start := s.traffic.totals()
-	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the host is gone", pid)))
+	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the host is down", pid)))
 	if err := sleep(ctx, hostAway); err != nil {
 		return err
 	}
 	now := s.traffic.totals()
 	s.facts.alone, s.facts.aloneFor = now.requests-start.requests-(now.failed-start.failed), time.Since(died)
-	s.story.tell("%d requests decided and answered meanwhile, %d failed", s.facts.alone, now.failed-start.failed)
+	s.story.tell("%d requests routed and served during the outage, %d failed", s.facts.alone, now.failed-start.failed)
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}
 	s.facts.backAfter = time.Since(died)
-	s.story.tell("the host is back on its data (pid %d)", s.host.PID())
+	s.story.tell("the host restarted with its existing data (pid %d)", s.host.PID())
 	// Both have to be back: the endpoints' leases, and the client's watch.
 	want := len(before.GetConfig().GetEndpoints())
-	reply, err := s.seen.until(ctx, 25*time.Second, "the endpoints and the client to come back", func(r *donav1.StatusReply) bool {
+	reply, err := s.seen.until(ctx, 25*time.Second, "the endpoints and the client to reconnect", func(r *donav1.StatusReply) bool {
 		status := s.traffic.service.Status()
 		return r != before && len(r.GetConfig().GetEndpoints()) == want && r.GetWatchers().GetConnected() > 0 && !status.Stale
 	}, s.hostDied)
@@ -257,7 +257,7 @@ func (s *stage) hostRestart(ctx context.Context) error {
 		return err
 	}
 	s.facts.after = reply
-	s.story.tell("%d endpoints and the client are connected again", want)
+	s.story.tell("%d endpoints and the client have reconnected", want)
 	return nil
 }
 

@@ -113,9 +113,9 @@ func (v Variant) accepted(ctx context.Context, registered []*dona.Registration, 
 		if err != nil && patience.Err() != nil && ctx.Err() == nil {
 			problem := r.Problem()
 			if problem == nil {
-				problem = fmt.Errorf("the host at %s does not answer", v.Target)
+				problem = fmt.Errorf("the host at %s is not responding", v.Target)
 			}
-			say("%s of %s is not registered yet, and tries again: %v", v.Name, v.Service, problem)
+			say("%s of %s is not registered yet; retrying: %v", v.Name, v.Service, problem)
 			patience = ctx
 			err = r.Wait(ctx)
 		}
@@ -123,7 +123,7 @@ func (v Variant) accepted(ctx context.Context, registered []*dona.Registration, 
 			return err
 		}
 	}
-	say("serves %s of %s until its input ends (Ctrl-D): %s", v.Name, v.Service, strings.Join(where, ", "))
+	say("serving %s of %s until stdin is closed (Ctrl-D): %s", v.Name, v.Service, strings.Join(where, ", "))
 	return nil
 }
 

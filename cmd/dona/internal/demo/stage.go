@@ -76,11 +76,11 @@ func (s *stage) startHost(ctx context.Context) error {
 			return nil
 		}
 		if dead, how := s.host.Ended(); dead {
-			return fmt.Errorf("the host ended (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
+			return fmt.Errorf("the host exited (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
 		}
 		select {
 		case <-limit.Done():
-			return fmt.Errorf("the host does not answer: %w", err)
+			return fmt.Errorf("the host is not responding: %w", err)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
@@ -120,7 +120,7 @@ func endpointsOf(r *donav1.StatusReply, variant string) (n int) {
 // hostDied ends a wait that a host which ended by itself will never fulfil.
 func (s *stage) hostDied() error {
 	if dead, how := s.host.Ended(); dead {
-		return fmt.Errorf("the host ended by itself (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
+		return fmt.Errorf("the host exited unexpectedly (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (s *stage) plugin(ctx context.Context, kind, name string) (*donav1.PluginSt
 	defer cancel()
 	reply, err := s.admin.ListPlugins(ctx, &donav1.ListPluginsRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("list of plugins: %w", err)
+		return nil, fmt.Errorf("list plugins: %w", err)
 	}
 	var found *donav1.PluginStatus
 	for _, p := range reply.GetPlugins() {
@@ -173,7 +173,7 @@ func (s *stage) end(gently bool) (problems []string) {
 		}
 	}
 	for _, name := range s.spawn.StopAll(stopIn) {
-		problems = append(problems, fmt.Sprintf("%s did not end within %s and was killed", name, stopIn))
+		problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", name, stopIn))
 	}
 	s.spawn.Close()
 	if s.metrics != nil {

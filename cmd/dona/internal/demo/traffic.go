@@ -88,7 +88,7 @@ func (t *traffic) one(ctx context.Context, user string) {
 	began := time.Now()
 	pick, err := t.service.Pick(ctx, dona.Request{Unit: user})
 	if err != nil {
-		t.fail("no decision: " + err.Error())
+		t.fail("routing failed: " + err.Error())
 		return
 	}
 	code, err := t.send(ctx, pick.Endpoint.Address)

@@ -10,7 +10,7 @@ import (
 
 // Attestation draws what a verified attestation shows and what it does not.
 func (s Style) Attestation(r *attest.Result) []string {
-	what := "no entry"
+	what := "no entries"
 	if r.Entries > 0 {
 		what = fmt.Sprintf("entries %d to %d", r.FirstSeq, r.LastSeq)
 	}
@@ -43,10 +43,10 @@ func (s Style) Segments(chains []attest.Segments) (out []string) {
 		out = append(out, fmt.Sprintf("%s: entries %d to %d of %s, %s, last hash %s", s.Good("verified"), c.FirstSeq, c.LastSeq, Clean(c.Chain), count(c.Files, "file"), c.LastHash))
 		switch {
 		case c.FirstSeq > 1:
-			out = append(out, fmt.Sprintf("  not provable: what happened before entry %d, whose files are not here", c.FirstSeq))
+			out = append(out, fmt.Sprintf("  not provable: events before entry %d, because their segments are missing", c.FirstSeq))
 		case !c.Genesis:
-			out = append(out, "  not provable: that entry 1 begins the chain; that needs --trust-domain")
+			out = append(out, "  not provable: that entry 1 starts the chain; this requires --trust-domain")
 		}
 	}
-	return append(out, "  not provable by files alone: who wrote them; compare the last hash with a signed report's")
+	return append(out, "  not provable from segments alone: their origin; compare the last hash with a signed report")
 }

@@ -32,13 +32,13 @@ func (s Style) health(c *donav1.CheckStatus) []string {
 		word  string
 	}{
 		{states[donav1.EndpointHealth_STATE_SUSPECT], "suspect"}, {states[donav1.EndpointHealth_STATE_UNHEALTHY], "unhealthy"},
-		{states[donav1.EndpointHealth_STATE_UNSPECIFIED], "not checked yet"}, {out, "out of the snapshot"},
+		{states[donav1.EndpointHealth_STATE_UNSPECIFIED], "not checked yet"}, {out, "ejected"},
 	} {
 		if n.count > 0 {
 			line += fmt.Sprintf(", %d %s", n.count, n.word)
 		}
 	}
-	lines := []string{line + ", by " + count(int(c.GetLiveCheckers()), "checker")}
+	lines := []string{line + ", checked by " + count(int(c.GetLiveCheckers()), "checker")}
 	if c.GetAlarm() != "" {
 		lines = append(lines, fmt.Sprintf("%-10s %s", "", s.Bad("alarm: "+Clean(c.GetAlarm()))))
 	}
@@ -59,7 +59,7 @@ func (s Style) health(c *donav1.CheckStatus) []string {
 	}
 	lines = append(append(lines, ""), t.lines(s)...)
 	if more := len(bad) - endpointLines; more > 0 {
-		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (--json names all)", more)))
+		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
 	}
 	return lines
 }

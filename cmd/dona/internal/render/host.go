@@ -53,7 +53,7 @@ func (s Style) Check(r *donav1.CheckStoreReply, where string) []string {
 		out = append(out, fmt.Sprintf("chain %s: %d entries, head %s", Clean(c.GetChain()), c.GetEntries(), Clean(c.GetHead())))
 	}
 	if len(r.GetProblems()) == 0 {
-		return append(out, s.Good("all holds"))
+		return append(out, s.Good("no problems found"))
 	}
 	for _, p := range r.GetProblems() {
 		out = append(out, s.Bad("problem: ")+Clean(p))

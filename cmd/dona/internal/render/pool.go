@@ -131,7 +131,7 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 			state = "disabled"
 		}
 		if u.GetBrake() {
-			state += ", brake" // too many fail at once: nothing is demoted
+			state += ", mass-failure protection" // too many fail at once: nothing is demoted
 		}
 		row := []string{Clean(u.GetUpstream()), state}
 		for _, state := range poolStates {
@@ -147,13 +147,13 @@ func DrainLine(d *controlplanev1.DrainTicket) string {
 	who := Clean(d.GetProxyId())
 	switch worker := dash(d.GetWorkerId()); d.GetState() {
 	case controlplanev1.DrainTicket_STATE_PENDING:
-		return fmt.Sprintf("%s leaves %s: PENDING, until a snapshot without it is on its way", who, worker)
+		return fmt.Sprintf("%s is draining from %s: PENDING, waiting for a snapshot without the proxy to be sent", who, worker)
 	case controlplanev1.DrainTicket_STATE_BOUND:
-		return fmt.Sprintf("%s leaves %s: BOUND, until it has taken snapshot %d and nothing uses the proxy", who, worker, d.GetBarrierVersion())
+		return fmt.Sprintf("%s is draining from %s: BOUND, waiting until snapshot %d is applied and the proxy is idle", who, worker, d.GetBarrierVersion())
 	case controlplanev1.DrainTicket_STATE_FORCE_RELEASED:
-		return fmt.Sprintf("%s is nobody's: FORCE_RELEASED, %s was silent for too long", who, worker)
+		return fmt.Sprintf("%s is unassigned: FORCE_RELEASED, %s stopped responding", who, worker)
 	}
-	return fmt.Sprintf("%s is nobody's: %s", who, strings.TrimPrefix(d.GetState().String(), "STATE_"))
+	return fmt.Sprintf("%s is unassigned: %s", who, strings.TrimPrefix(d.GetState().String(), "STATE_"))
 }
 
 // Import says what an import did.
@@ -175,10 +175,10 @@ func (s Style) Extraction(r *controlplanev1.ExtractResponse) []string {
 	}
 	said := "extraction " + Clean(r.GetExtractionId())
 	if r.GetReplayed() {
-		said += ", as answered before"
+		said += ", replayed"
 	}
 	if r.GetShortfall() > 0 {
-		said += fmt.Sprintf(": %d fewer than asked for; more are being taken from workers", r.GetShortfall())
+		said += fmt.Sprintf(": %d fewer than requested; more are being drained from workers", r.GetShortfall())
 	}
 	return append(t.lines(s), said)
 }

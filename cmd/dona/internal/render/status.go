@@ -79,14 +79,14 @@ func (s Style) exposures(exposures []*donav1.ExposureCount) []string {
 		return nil
 	}
 	t := &table{right: columns(3, 4)}
-	t.add("SEEN OF", "VARIANT", "REASON", "VERSION", "COUNT/60 s")
+	t.add("EXPOSURES", "VARIANT", "REASON", "VERSION", "COUNT/60 s")
 	for _, e := range exposures[:min(len(exposures), exposureLines)] {
 		t.add(Clean(e.GetFlag()), dash(e.GetVariant()), strings.ToLower(strings.TrimPrefix(e.GetReason().String(), "REASON_")),
 			strconv.FormatUint(e.GetConfigVersion(), 10), strconv.FormatUint(e.GetCount(), 10))
 	}
 	lines := t.lines(s)
 	if more := len(exposures) - exposureLines; more > 0 {
-		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (--json names all)", more)))
+		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
 	}
 	return lines
 }
@@ -166,7 +166,7 @@ func (s Style) endpoints(endpoints []*donav1.Endpoint) []string {
 	}
 	lines := t.lines(s)
 	if more := len(endpoints) - endpointLines; more > 0 {
-		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (--json names all)", more)))
+		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
 	}
 	return lines
 }
