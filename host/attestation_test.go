@@ -117,7 +117,7 @@ func TestAttestationKey(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	refused("no key", "there is no attestation key "+file, "")
+	refused("no key", "attestation key "+file+" is missing", "")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("a refused start made a key")
 	}

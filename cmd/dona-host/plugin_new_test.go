@@ -48,7 +48,7 @@ func TestPluginFromNothingToARollout(t *testing.T) {
 	dona := donaProgram(t)
 	run(empty, dona, "plugin", "new", "analysis", "my-check")
 	project := filepath.Join(empty, "my-check")
-	t.Logf("make test: %s", run(project, "make", "test"))
+	run(project, "go", "build", "-o", "bin/my-check", ".")
 	built := filepath.Join(project, "bin", "my-check")
 	if report := run(project, dona, "plugin", "test", "--quick", built); !strings.Contains(report, "analysis/my-check 0.1.0: 14 passed, 0 failed, 0 skipped") {
 		t.Errorf("dona plugin test:\n%s", report)

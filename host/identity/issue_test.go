@@ -81,12 +81,20 @@ func TestLeaf(t *testing.T) {
 		if len(s.Key) > 0 {
 			t.Errorf("%s: a key was sent that the host does not have", want)
 		}
-		opensslVerify(t, s)
+		t.Run("openssl", func(t *testing.T) { opensslVerify(t, s) })
+	}
+}
+
+func requireOpenSSL(t *testing.T) {
+	t.Helper()
+	if _, err := exec.LookPath("openssl"); err != nil {
+		t.Skip("missing tool: openssl")
 	}
 }
 
 func opensslVerify(t *testing.T, s *identity.SVID) {
 	t.Helper()
+	requireOpenSSL(t)
 	dir := t.TempDir()
 	fatal(t, os.WriteFile(filepath.Join(dir, "cert.pem"), s.Cert, 0o600))
 	fatal(t, os.WriteFile(filepath.Join(dir, "bundle.pem"), s.Bundle, 0o600))
@@ -208,6 +216,7 @@ func TestRequestsThatDoNotHold(t *testing.T) {
 // sha1Request is signed with SHA-1, which the standard library does not make: OpenSSL does.
 func sha1Request(t *testing.T, key *rsa.PrivateKey) []byte {
 	t.Helper()
+	requireOpenSSL(t)
 	name := filepath.Join(t.TempDir(), "key.pem")
 	fatal(t, os.WriteFile(name, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), 0o600))
 	out, err := exec.Command("openssl", "req", "-new", "-sha1", "-subj", "/CN=x", "-key", name).Output()

@@ -17,7 +17,7 @@ import (
 func TestDocumentedCheck(t *testing.T) {
 	for _, tool := range []string{"openssl", "sed", "sha256sum"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("the page needs %s", tool)
+			t.Skip("missing tool: " + tool)
 		}
 	}
 	page, err := os.ReadFile("../../docs/attestation.md")

@@ -66,7 +66,7 @@ func freeAddresses(t *testing.T, n int) []string {
 //	token VARIABLE                the token in the JSON that the last command wrote
 func TestAgainstTheHost(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds the host and runs it")
+		t.Skip("long test")
 	}
 	t.Parallel()
 	addresses, dataDir := startHost(t)
