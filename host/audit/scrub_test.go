@@ -85,7 +85,7 @@ func TestScrub(t *testing.T) {
 		want  string
 		ends  bool // no entry can follow
 	}{
-		{"flipped", at(700, flip), "chain web: entry 701 does not continue", false},
+		{"flipped", at(700, flip), "chain web: entry 701 does not link", false},
 		{"missing", at(1200, func(lines []store.LogEntry, i int) []store.LogEntry { return append(lines[:i:i], lines[i+1:]...) }), "chain web: entry 1200 has the wrong sequence number 1201", false},
 		{"swapped", at(3, func(lines []store.LogEntry, i int) []store.LogEntry {
 			lines[i].Payload, lines[i+1].Payload = lines[i+1].Payload, lines[i].Payload

@@ -137,7 +137,7 @@ func TestSegments(t *testing.T) {
 			fs["checkout/6-9.ndjson"] = file(all[5:]...)
 			delete(fs, "checkout/5-9.ndjson")
 		}, 5, "missing"},
-		{"a file is there twice", func(fs fstest.MapFS) { fs["checkout/4-9.ndjson"] = file(all[3:]...) }, 5, "there twice"},
+		{"a file is there twice", func(fs fstest.MapFS) { fs["checkout/4-9.ndjson"] = file(all[3:]...) }, 5, "duplicated"},
 		{"a byte changed", func(fs fstest.MapFS) {
 			fs["checkout/1-4.ndjson"].Data = bytes.Replace(fs["checkout/1-4.ndjson"].Data, []byte("f1"), []byte("f2"), 1)
 		}, 2, "does not link"},

@@ -226,7 +226,7 @@ func TestKeyAndQuestion(t *testing.T) {
 		{"another key than the pinned", p, Options{Key: foreign.Public().(ed25519.PublicKey)}, "the declared signer is"},
 		{"a signature by another key", Page{p.Name, p.Report, ed25519.Sign(foreign, p.Report)}, Options{Key: public}, "the signature does not match"},
 		{"no signature", Page{p.Name, p.Report, nil}, Options{Key: public}, "the signature does not match"},
-		{"another service", p, Options{Key: public, Service: &web}, `about "checkout", asked was for "web"`},
+		{"another service", p, Options{Key: public, Service: &web}, `for "checkout", expected "web"`},
 		{"another nonce", p, Options{Key: public, Nonce: &old}, "a different request"},
 		{"as asked", p, Options{Key: public, Service: &checkout, Nonce: &nonce}, ""},
 	} {
@@ -248,8 +248,8 @@ func TestResidency(t *testing.T) {
 		{`"allowed_regions":"eu-west,eu","decision":"allow","endpoint_region":"eu-west,eu"`, "outside", true},
 		{`"allowed_regions":"eu-west","decision":"allow"`, "outside", true},
 		{`"allowed_regions":"eu-west","decision":"maybe"`, "other than allow or deny", true},
-		{`"allowed_regions":"eu-west","count":"-1","decision":"deny"`, "no number", true},
-		{`"allowed_regions":"eu-west","count":"18446744073709551616","decision":"deny"`, "no number", true},
+		{`"allowed_regions":"eu-west","count":"-1","decision":"deny"`, "non-numeric", true},
+		{`"allowed_regions":"eu-west","count":"18446744073709551616","decision":"deny"`, "non-numeric", true},
 		{`"count":"4","decision":"allow","endpoint_region":"us-east"`, "data residency of 4 calls", false},
 		{`"allowed_regions":"eu-west","decision":"\u0061llow","endpoint_region":"eu\u002dwest"`, "", false},
 	} {
@@ -292,8 +292,8 @@ func TestPages(t *testing.T) {
 	}{
 		{"none", nil, 0, "no reports found"},
 		{"the last is missing", []*Report{page(1, 4), page(5, 8)}, 9, "there is no further report"},
-		{"one is missing", []*Report{page(1, 4), page(9, 10)}, 9, "go on at 5"},
-		{"in another order", []*Report{page(5, 8), page(1, 4)}, 1, "go on at 9"},
+		{"one is missing", []*Report{page(1, 4), page(9, 10)}, 9, "continues at 5"},
+		{"in another order", []*Report{page(5, 8), page(1, 4)}, 1, "continues at 9"},
 		{"one too many", []*Report{page(1, 10), page(5, 10)}, 5, "an extra page"},
 		{"another nonce", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.Nonce = "n-2" })}, 9, "nonce"},
 		{"another chain", []*Report{page(1, 8), with(page(9, 10), func(r *Report) { r.Service = "web" })}, 9, "chain"},

@@ -205,7 +205,7 @@ func TestListen(t *testing.T) {
 	fatal(t, again.Close())
 
 	fatal(t, os.WriteFile(path, []byte("x"), 0o600))
-	if _, err := agent.Listen(path); err == nil || !strings.Contains(err.Error(), "no socket") {
+	if _, err := agent.Listen(path); err == nil || !strings.Contains(err.Error(), "not a socket") {
 		t.Errorf("a file: %v", err)
 	}
 	fatal(t, os.Remove(path))
