@@ -325,7 +325,7 @@ func (h *Host) Run(ctx context.Context) error {
 	h.http = h.newHTTP() // with the identity that there is by now
 	go func() { failed <- h.serveHTTP(h.httpListener) }()
 	if h.own != nil {
-		loop("own identity", h.own.run)
+		loop("host identity", h.own.run)
 	}
 	if h.issuer != nil {
 		loop("identities", h.issuer.Run)
@@ -342,7 +342,7 @@ func (h *Host) Run(ctx context.Context) error {
 	case <-ctx.Done():
 		h.log.Info("stopping")
 	case err = <-failed:
-		h.log.Error("stopping: a part failed", "error", err)
+		h.log.Error("stopping: a component failed", "error", err)
 	case cause := <-h.fatal:
 		err = fmt.Errorf("%w: the store closed itself: %w", store.ErrRefused, cause)
 		h.log.Error("stopping: the store closed itself", "error", cause)
@@ -387,7 +387,7 @@ func (h *Host) flush() {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTime)
 	defer cancel()
 	if err := h.export.Shutdown(ctx); err != nil {
-		h.log.Warn("the last telemetry was not exported", "error", err)
+		h.log.Warn("final telemetry export failed", "error", err)
 	}
 }
 
@@ -435,9 +435,9 @@ func (h *Host) collect(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 			if n, err := h.plane.Collect(ctx); err != nil && ctx.Err() == nil {
-				h.log.Warn("cannot remove past services", "error", err)
+				h.log.Warn("cannot remove inactive services", "error", err)
 			} else if n > 0 {
-				h.log.Info("removed past services", "services", n)
+				h.log.Info("removed inactive services", "services", n)
 			}
 		}
 	}
@@ -451,7 +451,7 @@ func hostID(dataDir string) (string, error) {
 	if err == nil {
 		id := strings.TrimSpace(string(text))
 		if _, err := hex.DecodeString(id); err != nil || len(id) != 16 {
-			return "", fmt.Errorf("%w: %s does not hold a host id of 16 hex digits; remove it to have a new one made", store.ErrRefused, name)
+			return "", fmt.Errorf("%w: %s does not contain a host ID of 16 hex digits; remove it to generate a new one", store.ErrRefused, name)
 		}
 		return id, nil
 	}

@@ -43,9 +43,9 @@ func (g *guard) lasts(method string) time.Duration {
 }
 
 // errLongEnough ends a stream that lasted as long as one may.
-var errLongEnough = errors.New("the stream lasted as long as one may")
+var errLongEnough = errors.New("maximum stream age reached")
 
 func longEnough(lasts time.Duration) error {
 	return &refusal.Error{Kind: refusal.Unavailable, Cause: errLongEnough,
-		Text: fmt.Sprintf("this stream has lasted %s, as long as a stream may: open another one, on any host", lasts)}
+		Text: fmt.Sprintf("this stream reached the maximum age of %s: open a new one on any host", lasts)}
 }

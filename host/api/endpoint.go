@@ -27,7 +27,7 @@ const endCap = 2 * time.Second
 func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpointServer) error {
 	first, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
-		return refusal.Field("service", "is absent: the first message registers the endpoint, and none came")
+		return refusal.Field("service", "is required: the stream closed before its first message")
 	}
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		}
 	}
 	if len(b.Labels) > limits.Labels {
-		return refusal.Field("labels", "has %d entries: allowed are at most %d", len(b.Labels), limits.Labels)
+		return refusal.Field("labels", "has %d entries: the limit is %d", len(b.Labels), limits.Labels)
 	}
 	for key, value := range b.Labels {
 		if err := refusal.Check(fmt.Sprintf("labels[%s]", limits.Quote(key)), limits.Label(key, value)); err != nil {
@@ -162,7 +162,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 
 func checkLoad(b *donav1.EndpointHeartbeat) error {
 	if u := b.Utilization; math.IsNaN(u) || u < 0 || u > 1 {
-		return refusal.Field("utilization", "is %v: allowed are 0 to 1", u)
+		return refusal.Field("utilization", "must be between 0 and 1, got %v", u)
 	}
 	return nil
 }
@@ -179,7 +179,7 @@ func checkBeat(first, b *donav1.EndpointHeartbeat) error {
 		{"zone", first.Zone, b.Zone},
 	} {
 		if c.now != "" && c.now != c.fixed {
-			return refusal.Field(c.field, "is %s and was %s: it is fixed by a stream's first message; register again to change it",
+			return refusal.Field(c.field, "is %s but was %s: it cannot change after the first message; register again",
 				limits.Brief(c.now), limits.Brief(c.fixed))
 		}
 	}

@@ -34,10 +34,10 @@ func checkArtifact(req *donav1.RegisterArtifactRequest) error {
 	}
 	if hasUserInfo(req.GetUri()) {
 		// Artifacts are listed and never deleted: no place for a password.
-		return refusal.Field("uri", "has user info: leave out the name and password, they would stay for ever")
+		return refusal.Field("uri", "must not contain user info: artifacts are stored permanently")
 	}
 	if n := len(req.GetLabels()); n > limits.Labels {
-		return refusal.Field("labels", "has %d entries: allowed are at most %d", n, limits.Labels)
+		return refusal.Field("labels", "has %d entries: the limit is %d", n, limits.Labels)
 	}
 	for key, value := range req.GetLabels() {
 		if err := refusal.Check(fmt.Sprintf("labels[%s]", limits.Quote(key)), limits.Label(key, value)); err != nil {
@@ -78,7 +78,7 @@ func (c *Controller) RegisterArtifact(ctx context.Context, actor string, req *do
 			artifact = have.GetArtifact()
 			if artifact.GetDigest() != digest {
 				return &refusal.Error{Kind: refusal.AlreadyExists, Field: "digest", Text: fmt.Sprintf(
-					"is another one than version %s of service %s has, which never changes: register it as another version", limits.Quote(req.GetVersion()), service)}
+					"differs from the digest of version %s of service %s, which is immutable: register a new version", limits.Quote(req.GetVersion()), service)}
 			}
 			return nil
 		}
@@ -92,7 +92,7 @@ func (c *Controller) RegisterArtifact(ctx context.Context, actor string, req *do
 		}
 		if _, err := c.count(tx, service, func(t *statev1.Delivery) error {
 			if t.Artifacts >= limits.ArtifactsPerService {
-				return refusal.New(refusal.Exhausted, "service %s has %d artifacts: allowed are at most %d", service, t.Artifacts, limits.ArtifactsPerService)
+				return refusal.New(refusal.Exhausted, "service %s has %d artifacts: the limit is %d", service, t.Artifacts, limits.ArtifactsPerService)
 			}
 			t.Artifacts++
 			return nil
@@ -136,7 +136,7 @@ func checkRelease(req *donav1.CreateReleaseRequest) (version string, err error) 
 		return "", err
 	}
 	if service != req.GetService() {
-		return "", refusal.Field("artifact_id", "is %s, of another service than %s", limits.Brief(req.GetArtifactId()), limits.Brief(req.GetService()))
+		return "", refusal.Field("artifact_id", "%s does not belong to service %s", limits.Brief(req.GetArtifactId()), limits.Brief(req.GetService()))
 	}
 	if err := refusal.Check("variant", limits.Name(req.GetVariant())); err != nil {
 		return "", err
@@ -145,18 +145,18 @@ func checkRelease(req *donav1.CreateReleaseRequest) (version string, err error) 
 	for key, value := range req.GetConfig() {
 		at := fmt.Sprintf("config[%s]", limits.Quote(key))
 		if key == "" {
-			return "", refusal.Field(at, "has an empty key: allowed are 1 to %d bytes", limits.ReleaseConfigKeyLen)
+			return "", refusal.Field(at, "has an empty key: keys must be 1 to %d bytes", limits.ReleaseConfigKeyLen)
 		}
 		if err := refusal.Check(at, limits.Text(key, limits.ReleaseConfigKeyLen)); err != nil {
 			return "", err
 		}
 		if strings.Contains(value, "\x00") {
-			return "", refusal.Field(at, "has a zero byte: allowed is text")
+			return "", refusal.Field(at, "must not contain a NUL byte")
 		}
 		size += len(key) + len(value)
 	}
 	if size > limits.ReleaseConfigLen {
-		return "", refusal.Field("config", "has %d bytes of keys and values: allowed are at most %d", size, limits.ReleaseConfigLen)
+		return "", refusal.Field("config", "has %d bytes of keys and values: the limit is %d", size, limits.ReleaseConfigLen)
 	}
 	return version, nil
 }
@@ -179,11 +179,11 @@ func (c *Controller) CreateRelease(ctx context.Context, actor string, req *donav
 		}
 		if !rec.Exists() {
 			return &refusal.Error{Kind: refusal.NotFound, Field: "artifact_id", Text: fmt.Sprintf(
-				"is %s, which service %s does not have: register it first", limits.Quote(req.GetArtifactId()), service)}
+				"%s not found in service %s: register it first", limits.Quote(req.GetArtifactId()), service)}
 		}
 		totals, err := c.count(tx, service, func(t *statev1.Delivery) error {
 			if t.Releases >= limits.ReleasesPerService {
-				return refusal.New(refusal.Exhausted, "service %s has %d releases: allowed are at most %d", service, t.Releases, limits.ReleasesPerService)
+				return refusal.New(refusal.Exhausted, "service %s has %d releases: the limit is %d", service, t.Releases, limits.ReleasesPerService)
 			}
 			t.Releases++
 			return nil
@@ -235,7 +235,7 @@ func (c *Controller) Releases(tx store.ReadTx, service string) ([]*donav1.Releas
 	return list(c, tx, service, releaseIndex(service), func(member string) (*donav1.Release, error) {
 		n, err := strconv.ParseUint(member, 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("delivery: index %s has the member %s", releaseIndex(service), limits.Quote(member))
+			return nil, fmt.Errorf("delivery: index %s has the invalid member %s", releaseIndex(service), limits.Quote(member))
 		}
 		r, err := loadRelease(tx, service, n)
 		if errors.Is(err, store.ErrDamaged) {
@@ -262,7 +262,7 @@ func list[M interface {
 		return nil, err
 	}
 	if !exists {
-		return nil, refusal.New(refusal.NotFound, "there is no service %s", service)
+		return nil, refusal.New(refusal.NotFound, "service %s not found", service)
 	}
 	entries, err := tx.Scan(index, 0, store.MaxScore, 0)
 	if err != nil {

@@ -114,7 +114,7 @@ func (c *Controller) failed(ctx context.Context, service string, err error) {
 		return // on the way out
 	}
 	c.metrics.failures.Inc()
-	c.log.Error("a look at the deployments failed; the next tick tries again", "service", service, "error", err)
+	c.log.Error("cannot reconcile deployments; retrying at the next tick", "service", service, "error", err)
 }
 
 // again makes Run look now instead of at its next tick.
@@ -219,7 +219,7 @@ func (c *Controller) try(ctx context.Context, service string, durability store.D
 			if d.Next.Rollout, err = begin.rollout.Start(tx, c.actor()); err != nil {
 				return err
 			}
-			d.Next.Reason = "rollout " + d.Next.Rollout + " moves the traffic"
+			d.Next.Reason = "rollout " + d.Next.Rollout + " is shifting traffic"
 		}
 		after, event = nextRecord(s.record, d, s.now), d.Event
 		return c.commit(tx, s, d, after, c.actor())
@@ -241,10 +241,10 @@ func (s *scene) judge(tx store.ReadTx, begin start) error {
 		}
 	}
 	if begin.refused != nil {
-		s.evidence.Blocked = "its rollout is refused: " + begin.refused.Error()
+		s.evidence.Blocked = "its rollout was rejected: " + begin.refused.Error()
 	}
 	if begin.away != nil {
-		s.evidence.Away = "its rollout cannot begin yet: " + begin.away.Error()
+		s.evidence.Away = "its rollout cannot start yet: " + begin.away.Error()
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (c *Controller) took(event Event, d *statev1.DeploymentState) {
 		return
 	}
 	c.metrics.transitions.WithLabelValues(phaseOf(d.GetState()).String()).Inc()
-	c.log.Info("deployment moved", "service", d.GetService(), "deployment", d.GetId(), "state", phaseOf(d.GetState()).String(), "reason", d.GetReason())
+	c.log.Info("deployment state changed", "service", d.GetService(), "deployment", d.GetId(), "state", phaseOf(d.GetState()).String(), "reason", d.GetReason())
 }
 
 // scene is a deployment and what its service looks like, read in one
@@ -332,7 +332,7 @@ func (c *Controller) holder(tx store.ReadTx, service string) (string, error) {
 // it may.
 func (c *Controller) blocked(tx store.ReadTx, service, variant string, status *donav1.RolloutStatus) (string, error) {
 	if status != nil && rollout.Phase(status.GetState()).Live() {
-		return fmt.Sprintf("the rollout %s of %s is under way and moves the traffic: end it first", status.GetId(), limits.Quote(status.GetCanaryVariant())), nil
+		return fmt.Sprintf("rollout %s of %s is in progress: finish or abort it first", status.GetId(), limits.Quote(status.GetCanaryVariant())), nil
 	}
 	q, err := c.o.Plane.Quarantined(tx, service)
 	if err != nil {
@@ -340,7 +340,7 @@ func (c *Controller) blocked(tx store.ReadTx, service, variant string, status *d
 	}
 	for _, v := range q.GetVariants() {
 		if v.GetVariant() == variant {
-			return fmt.Sprintf("%s is quarantined, nothing would pick it: lift the quarantine first", limits.Quote(variant)), nil
+			return fmt.Sprintf("%s is quarantined: lift the quarantine first", limits.Quote(variant)), nil
 		}
 	}
 	return "", nil
@@ -351,7 +351,7 @@ func (c *Controller) missing(tx store.ReadTx, service, variant string, regions [
 	if len(regions) == 0 {
 		n, err := c.o.Plane.LegalEndpoints(tx, service, variant)
 		if err == nil && n == 0 {
-			missing = []string{fmt.Sprintf("no endpoint of %s that may serve", variant)}
+			missing = []string{fmt.Sprintf("no eligible endpoint of %s", variant)}
 		}
 		return missing, err
 	}

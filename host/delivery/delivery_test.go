@@ -197,7 +197,7 @@ func TestRecreate(t *testing.T) {
 	}
 	w.endpoints("v2", "eu", 1)
 	w.tick()
-	w.is(donav1.Deployment_STATE_WAITING, "waits: no endpoint of v2 in us (1 of 10 s)")
+	w.is(donav1.Deployment_STATE_WAITING, "waiting: no endpoint of v2 in us (1 of 10 s)")
 	if w.weights() != "v2=0 v1=100" {
 		t.Errorf("one of two regions is ready, and the weights are %s", w.weights())
 	}

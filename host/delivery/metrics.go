@@ -11,13 +11,13 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		live: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "dona_deployments_live", Help: "Deployments that are not over, in the whole store.",
+			Name: "dona_deployments_live", Help: "Deployments in progress across all hosts.",
 		}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "dona_deployment_tick_failures_total", Help: "Looks at a deployment that the store made fail; the next tick tries again.",
+			Name: "dona_deployment_tick_failures_total", Help: "Deployment reconciliations that failed on a store error and are retried.",
 		}),
 		transitions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dona_deployment_transitions_total", Help: "Transitions that this host's ticks wrote, by the state they led to. The end of a canary is counted as its rollout's.",
+			Name: "dona_deployment_transitions_total", Help: "Deployment transitions written by this host, by new state. A finished canary counts as a rollout transition.",
 		}, []string{"state"}),
 	}
 	for p := Running; p <= Failed; p++ {

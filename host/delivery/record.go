@@ -42,7 +42,7 @@ func releaseID(service string, n uint64) string {
 func parseArtifactID(id string) (service, version string, err error) {
 	service, version, found := strings.Cut(id, ":")
 	if !found || limits.Service(service) != nil || limits.Version(version) != nil {
-		return "", "", fmt.Errorf("is %s: allowed is the id of an artifact, SERVICE:VERSION", limits.QuoteOrEmpty(id))
+		return "", "", fmt.Errorf("must be an artifact ID (SERVICE:VERSION), got %s", limits.QuoteOrEmpty(id))
 	}
 	return service, version, nil
 }
@@ -51,7 +51,7 @@ func parseReleaseID(id string) (service string, number uint64, err error) {
 	service, text, found := strings.Cut(id, "/")
 	number, err = strconv.ParseUint(text, 10, 64)
 	if !found || limits.Service(service) != nil || err != nil || releaseID(service, number) != id {
-		return "", 0, fmt.Errorf("is %s: allowed is the id of a release, SERVICE/NUMBER", limits.QuoteOrEmpty(id))
+		return "", 0, fmt.Errorf("must be a release ID (SERVICE/NUMBER), got %s", limits.QuoteOrEmpty(id))
 	}
 	return service, number, nil
 }
@@ -137,7 +137,7 @@ func (c *Controller) Deployments(tx store.ReadTx, service string) ([]*donav1.Dep
 		var d statev1.DeploymentState
 		version, err := store.Load(tx, deploymentKey(service, e.Member), &d)
 		if errors.Is(err, store.ErrDamaged) {
-			out = append(out, &donav1.Deployment{Id: e.Member, Reason: "its record is damaged; the audit log has what became of it"})
+			out = append(out, &donav1.Deployment{Id: e.Member, Reason: "its record is corrupt; see the audit log for the outcome"})
 			continue
 		}
 		if err != nil {

@@ -38,27 +38,27 @@ func checkStart(req *donav1.StartDeploymentRequest) (svc string, number uint64, 
 	switch s := req.GetStrategy(); s {
 	case donav1.StartDeploymentRequest_STRATEGY_RECREATE, donav1.StartDeploymentRequest_STRATEGY_BLUE_GREEN:
 		if req.GetCanary() != nil {
-			return "", 0, refusal.Field("canary", "is set, and strategy is %s: it is for CANARY alone", strategyName(s))
+			return "", 0, refusal.Field("canary", "requires strategy CANARY, got %s", strategyName(s))
 		}
 	case canary:
 		if err := checkCanary(req.GetCanary(), svc); err != nil {
 			return "", 0, err
 		}
 	default:
-		return "", 0, refusal.Field("strategy", "is %d: allowed are RECREATE, BLUE_GREEN and CANARY", s)
+		return "", 0, refusal.Field("strategy", "must be RECREATE, BLUE_GREEN or CANARY, got %d", s)
 	}
 	if n := req.GetReadyTimeoutSeconds(); n > limits.MaxReadySeconds {
-		return "", 0, refusal.Field("ready_timeout_seconds", "is %d: allowed are 1 to %d, and 0 for %d", n, limits.MaxReadySeconds, defaultReadySeconds)
+		return "", 0, refusal.Field("ready_timeout_seconds", "is %d: must be between 1 and %d, or 0 for the default of %d", n, limits.MaxReadySeconds, defaultReadySeconds)
 	}
 	return svc, number, nil
 }
 
 func checkCanary(req *donav1.StartRolloutRequest, svc string) error {
 	if req == nil {
-		return refusal.Field("canary", "is absent: strategy CANARY needs its rollout, with stable_variant, steps and step_seconds")
+		return refusal.Field("canary", "is required for strategy CANARY, with stable_variant, steps and step_seconds")
 	}
 	if req.GetService() != "" && req.GetService() != svc {
-		return refusal.Field("canary.service", "is %s, the release is of %s: leave it out, it comes from the release", limits.Brief(req.GetService()), limits.Brief(svc))
+		return refusal.Field("canary.service", "is %s, but the release has %s: omit it to use the release's value", limits.Brief(req.GetService()), limits.Brief(svc))
 	}
 	if err := refusal.Check("canary.stable_variant", limits.Name(req.GetStableVariant())); err != nil {
 		return err
@@ -67,7 +67,7 @@ func checkCanary(req *donav1.StartRolloutRequest, svc string) error {
 		return err
 	}
 	if req.GetCanaryVariant() == req.GetStableVariant() {
-		return refusal.Field("canary.canary_variant", "is %s, the same as canary.stable_variant: leave it out, it comes from the release", limits.Quote(req.GetCanaryVariant()))
+		return refusal.Field("canary.canary_variant", "is %s, the same as canary.stable_variant: omit it to use the release's variant", limits.Quote(req.GetCanaryVariant()))
 	}
 	return within("canary", rollout.CheckPlan(req))
 }
@@ -158,7 +158,7 @@ func (c *Controller) release(ctx context.Context, svc string, number uint64) (re
 	})
 	if err == nil && release == nil {
 		err = &refusal.Error{Kind: refusal.NotFound, Field: "release_id",
-			Text: fmt.Sprintf("is %s, and there is no such release: create it first", limits.Quote(releaseID(svc, number)))}
+			Text: fmt.Sprintf("%s not found: create the release first", limits.Quote(releaseID(svc, number)))}
 	}
 	return release, err
 }
@@ -175,11 +175,11 @@ func specOf(req *donav1.StartDeploymentRequest, release *donav1.Release) (*donav
 	}
 	if v := spec.GetCanary().GetCanaryVariant(); v != "" && v != release.GetVariant() {
 		return nil, &refusal.Error{Kind: refusal.Precondition, Field: "canary.canary_variant",
-			Text: fmt.Sprintf("is %s, the release is of %s: leave it out, it comes from the release", limits.Brief(v), limits.Brief(release.GetVariant()))}
+			Text: fmt.Sprintf("is %s, but the release has %s: omit it to use the release's value", limits.Brief(v), limits.Brief(release.GetVariant()))}
 	}
 	if spec.GetCanary().GetStableVariant() == release.GetVariant() {
 		return nil, &refusal.Error{Kind: refusal.Precondition, Field: "canary.stable_variant",
-			Text: fmt.Sprintf("is %s, the variant of the release itself: allowed is the one that serves now", limits.Quote(release.GetVariant()))}
+			Text: fmt.Sprintf("is %s, the release's own variant: specify the variant that currently serves", limits.Quote(release.GetVariant()))}
 	}
 	spec.Canary.Service, spec.Canary.CanaryVariant = release.GetService(), release.GetVariant()
 	return spec, nil
@@ -194,7 +194,7 @@ func (c *Controller) replace(tx store.Tx, svc, by, actor string) (*statev1.Deplo
 	}
 	if s.state.Phase == Running {
 		return nil, &refusal.Error{Kind: refusal.Precondition, Field: "release_id", Text: fmt.Sprintf(
-			"is of service %s, whose deployment %s (%s) moves traffic: wait for its end, or ABORT its rollout %s", svc, s.state.ID, limits.Quote(s.record.GetSpec().GetReleaseId()), s.state.Rollout)}
+			"belongs to service %s, whose deployment %s (%s) is shifting traffic: wait for it, or abort its rollout %s", svc, s.state.ID, limits.Quote(s.record.GetSpec().GetReleaseId()), s.state.Rollout)}
 	}
 	s.evidence.Replaced = by
 	d := Step(s.state, s.evidence, s.now)
@@ -215,9 +215,9 @@ func (c *Controller) begin(tx store.Tx, actor, id string, release *donav1.Releas
 	if err != nil {
 		return nil, err
 	}
-	reason := "everything is there"
+	reason := "all endpoints are ready"
 	if len(missing) > 0 {
-		reason = "waits: " + strings.Join(missing, "; ")
+		reason = "waiting: " + strings.Join(missing, "; ")
 	}
 	if stays != "" {
 		reason += "; until then all traffic stays with " + stays
@@ -269,7 +269,7 @@ func (c *Controller) allowed(tx store.ReadTx, svc, variant string, spec *donav1.
 		return err
 	}
 	if spec.GetStrategy() == donav1.StartDeploymentRequest_STRATEGY_BLUE_GREEN && holder == variant {
-		return refuse("strategy", "is BLUE_GREEN, and %s has all traffic already: give the release another variant, or RECREATE", limits.Quote(variant))
+		return refuse("strategy", "is BLUE_GREEN, but %s already has all traffic: use another variant, or RECREATE", limits.Quote(variant))
 	}
 	return nil
 }
@@ -308,7 +308,7 @@ func (c *Controller) only(tx store.ReadTx, svc, variant string) (string, error) 
 	}
 	if len(serving) > 1 {
 		return "", &refusal.Error{Kind: refusal.Precondition, Field: "strategy", Text: fmt.Sprintf(
-			"would move traffic too early: service %s has no weights, so %s would get a share beside %d other variants as soon as it has an endpoint; use CANARY, which says where the traffic stays",
+			"would move traffic too early: service %s has no weights, so %s would share traffic with %d other variants as soon as it registers; set weights first, or use CANARY",
 			svc, limits.Quote(variant), len(serving))}
 	}
 	return serving[0], nil
@@ -329,4 +329,13 @@ func (c *Controller) forget(tx store.Tx, svc string) error {
 		}
 	}
 	return nil
+}
+
+// CheckIdle returns a Precondition error if the service has a deployment in progress.
+func (c *Controller) CheckIdle(tx store.ReadTx, svc string) error {
+	d, err := live(tx, svc)
+	if err != nil || d == nil {
+		return err
+	}
+	return &refusal.Error{Kind: refusal.Precondition, Field: "service", Text: fmt.Sprintf("%s has deployment %s in progress", svc, d.GetId())}
 }

@@ -119,7 +119,7 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	case s.Phase == Running:
 		d.follow(s, e)
 	case e.Replaced != "":
-		d.finish(Failed, "deployment "+e.Replaced+" took its place")
+		d.finish(Failed, "deployment "+e.Replaced+" superseded it")
 	default:
 		d.wait(s, e, now)
 	}
@@ -139,7 +139,7 @@ func (d *Decision) wait(s State, e Evidence, now time.Time) {
 	case n.Waited >= s.Plan.Timeout:
 		d.finish(Failed, fmt.Sprintf("not ready within %s: %s", s.Plan.Timeout, e.lacks()))
 	default:
-		n.Reason = "waits: " + e.lacks()
+		n.Reason = "waiting: " + e.lacks()
 	}
 }
 
@@ -155,7 +155,7 @@ func (d *Decision) move(e Evidence) {
 	p := d.Next.Plan
 	if p.Strategy == donav1.StartDeploymentRequest_STRATEGY_CANARY {
 		d.Event, d.Next.Phase = Begin, Running
-		d.Next.Reason = "its rollout moves the traffic"
+		d.Next.Reason = "its rollout is shifting traffic"
 		return
 	}
 	d.finish(Succeeded, "all traffic goes to "+p.Variant)
@@ -177,7 +177,7 @@ func (d *Decision) follow(s State, e Evidence) {
 	}
 	switch {
 	case e.Rollout != s.Rollout:
-		d.finish(Failed, "rollout "+s.Rollout+" is not the service's newest any more, and how it ended is not known")
+		d.finish(Failed, "rollout "+s.Rollout+" is no longer the service's latest, and its outcome is unknown")
 	case e.RolloutEnd == Promoted:
 		d.finish(Succeeded, because("was promoted"))
 	case e.RolloutEnd == Worse:

@@ -53,13 +53,13 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 	switch {
 	case version == 0:
 	case sequence < have.GetSequence():
-		return FenceResult{}, refusal.New(refusal.Aborted, "sequence is %d: this reporter has already sent %d; take a new reporter id or go on from there", sequence, have.GetSequence())
+		return FenceResult{}, refusal.New(refusal.Aborted, "sequence is %d, but this reporter has already sent %d: continue from there or use a new reporter ID", sequence, have.GetSequence())
 	case sequence > have.GetSequence():
 		res.Gap = sequence - have.GetSequence() - 1
 	case bytes.Equal(digest[:], have.GetDigest()):
 		res = FenceResult{Kind: Replay, Dropped: have.GetDropped()}
 	default:
-		return FenceResult{}, refusal.New(refusal.AlreadyExists, "sequence is %d: it was sent before with other content; a retry must repeat the same bytes", sequence)
+		return FenceResult{}, refusal.New(refusal.AlreadyExists, "sequence %d was already sent with different content; a retry must repeat the same bytes", sequence)
 	}
 	now := tx.Now().UnixMilli()
 	if err := store.Save(tx, fenceKey(reporter), &statev1.Fence{
@@ -79,7 +79,7 @@ func FenceDropped(tx store.Tx, reporter string, dropped uint32) error {
 		return err
 	}
 	if version == 0 {
-		return fmt.Errorf("session: fence of %s: none was taken in this transaction", reporter)
+		return fmt.Errorf("session: fence of %s: not acquired in this transaction", reporter)
 	}
 	have.Dropped = dropped
 	return store.Save(tx, fenceKey(reporter), &have)

@@ -26,11 +26,11 @@ func newMetrics(reg prometheus.Registerer, plane string) (*metrics, error) {
 		})
 	}
 	m := &metrics{
-		registrations: counter("registrations_total", "Registrations accepted: new, back (its lease was still there), or takeover (of a stream that was live).", "kind"),
-		beats:         counter("heartbeats_total", "Heartbeats: renewed, replayed (ignored), late (the lease was gone), or flood (over the rate).", "result"),
+		registrations: counter("registrations_total", "Registrations accepted: new, back (resumed an existing lease) or takeover (replaced an open stream).", "kind"),
+		beats:         counter("heartbeats_total", "Heartbeats: renewed, replayed (ignored), late (lease expired) or flood (rate limited).", "result"),
 		ended:         counter("leases_ended_total", "Leases that ended, by reason.", "reason"),
-		freezes:       counter("freezes_total", "Times that removals were frozen, by reason.", "reason"),
-		held:          gauge("leases_held", "Overdue leases that a freeze keeps, as of the last sweep."),
+		freezes:       counter("freezes_total", "Times that endpoint removal was suspended, by reason.", "reason"),
+		held:          gauge("leases_held", "Expired leases retained while removal is suspended, as of the last sweep."),
 		streams:       gauge("streams", "Registration streams that this host serves."),
 	}
 	// Every value is there before the first of its kind happens: what has not happened

@@ -27,7 +27,7 @@ func (n name) key() string    { return "lease/" + n.member() }
 func (n name) check() error {
 	for _, part := range []string{n.plane, n.scope, n.id} {
 		if part == "" || part == WholePlane || strings.Contains(part, "/") {
-			return fmt.Errorf("session: lease %q: plane, scope and id must not be empty, %q, or hold a slash", n.member(), WholePlane)
+			return fmt.Errorf("session: lease %q: plane, scope and id must not be empty, %q, or contain a slash", n.member(), WholePlane)
 		}
 	}
 	return nil

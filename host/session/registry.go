@@ -91,7 +91,7 @@ type Registry struct {
 // New returns a registry that accepts nothing before [Registry.Start].
 func New(o Options) (*Registry, error) {
 	if o.Store == nil || o.Plane == nil || o.PlaneName == "" {
-		return nil, errors.New("session: options: Store, Plane and PlaneName are needed")
+		return nil, errors.New("session: options: Store, Plane and PlaneName are required")
 	}
 	r := &Registry{
 		store: o.Store, plane: o.Plane, name: o.PlaneName, host: o.Host, shared: o.Shared, log: o.Logger,
@@ -145,7 +145,7 @@ type Registration struct {
 // Start and while draining, and what the plane refuses.
 func (r *Registry) Register(ctx context.Context, reg Registration) (*Stream, error) {
 	if !r.started.Load() || r.draining.Load() {
-		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host takes no registrations now: try another one, or again later"}
+		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host is not accepting registrations: retry later, or use another host"}
 	}
 	n := name{r.name, reg.Scope, reg.ID}
 	if err := n.check(); err != nil {
@@ -338,5 +338,5 @@ func replaced() *refusal.Error {
 }
 
 func drained() *refusal.Error {
-	return &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host is stopping: register with another one, or again"}
+	return &refusal.Error{Kind: refusal.Unavailable, Reason: "draining", Text: "this host is stopping: retry, or register with another host"}
 }

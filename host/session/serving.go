@@ -38,7 +38,7 @@ func (r *Registry) unsign() {
 	if err := r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		return tx.Delete(servingKey(r.name, r.host))
 	}); err != nil {
-		r.log.Warn("cannot leave the leases of this host to the others: they wait for it", "plane", r.name, "error", err)
+		r.log.Warn("cannot hand this host's leases over to the other hosts; their expiry is delayed", "plane", r.name, "error", err)
 	}
 }
 

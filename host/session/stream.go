@@ -75,7 +75,7 @@ func (s *Stream) Beat(ctx context.Context, rep Report, payload proto.Message) er
 	r := s.registry
 	if !s.allow.take(time.Now()) {
 		r.metrics.beats.WithLabelValues("flood").Inc()
-		return refusal.New(refusal.Exhausted, "heartbeats come too fast: one every %s is expected, at most %d a second are taken", r.rules.Heartbeat, int(s.allow.rate))
+		return refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.allow.rate))
 	}
 	var result string
 	err := r.store.Update(ctx, store.Soft, func(tx store.Tx) error {

@@ -167,12 +167,12 @@ func (r *Registry) Run(ctx context.Context) error {
 			return ctx.Err()
 		case now := <-tick.C:
 			if err := r.Sweep(ctx); err != nil && ctx.Err() == nil {
-				r.log.Error("sweep of leases failed: it is tried again", "plane", r.name, "error", err)
+				r.log.Error("lease sweep failed; retrying", "plane", r.name, "error", err)
 			}
 			if now.Sub(fences) >= fencePause {
 				fences = now
 				if _, err := SweepFences(ctx, r.store); err != nil && ctx.Err() == nil {
-					r.log.Error("sweep of fences failed: it is tried again", "error", err)
+					r.log.Error("report fence sweep failed; retrying", "error", err)
 				}
 			}
 		}
@@ -359,11 +359,11 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 	for _, l := range ended {
 		r.metrics.ended.WithLabelValues(string(Expired)).Inc()
 		if s := r.stream(name{r.name, scope, l.GetId()}, l.GetGeneration()); s != nil {
-			s.stop(refusal.New(refusal.Aborted, "the lease has ended: no heartbeat for %s; register again", r.rules.TTL()))
+			s.stop(refusal.New(refusal.Aborted, "the lease expired: no heartbeat for %s; register again", r.rules.TTL()))
 		}
 	}
 	if len(ended) > 0 {
-		r.log.Info("leases ended: their heartbeats stayed away", "plane", r.name, "scope", scope, "leases", len(ended))
+		r.log.Info("leases expired after missed heartbeats", "plane", r.name, "scope", scope, "leases", len(ended))
 	}
 	return held, more, nil
 }

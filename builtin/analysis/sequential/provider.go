@@ -25,13 +25,13 @@ const (
 type Config struct {
 	// Alpha bounds the probability that a canary within the limit is rolled back,
 	// over a whole rollout.
-	Alpha float64 `json:"alpha,omitempty" jsonschema:"minimum=0.000001,maximum=0.5,default=0.01,description=probability of rolling back a canary within the limit; over a whole rollout"`
+	Alpha float64 `json:"alpha,omitempty" jsonschema:"minimum=0.000001,maximum=0.5,default=0.01,description=probability per rollout of rolling back a canary that is within the limit"`
 	// Beta bounds the probability that a canary at or above the limit passes a
 	// step.
-	Beta float64 `json:"beta,omitempty" jsonschema:"minimum=0.000001,maximum=0.5,default=0.02,description=probability of passing a canary at or above the limit; in each step"`
+	Beta float64 `json:"beta,omitempty" jsonschema:"minimum=0.000001,maximum=0.5,default=0.02,description=probability per step of passing a canary that is at or above the limit"`
 	// Limit is the error rate that is tested, in percent. The host puts the
 	// rollout's max_error_percent in when it is left out.
-	Limit float64 `json:"limit,omitempty" jsonschema:"minimum=0.01,maximum=99,description=error rate that is tested in percent; without it the max_error_percent of the rollout"`
+	Limit float64 `json:"limit,omitempty" jsonschema:"minimum=0.01,maximum=99,description=error limit in percent; defaults to the rollout's max_error_percent"`
 }
 
 // Analysis implements the plugin.
@@ -70,9 +70,9 @@ func Evaluate(config Config, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateRe
 	s, bad := advance(req, step)
 	switch {
 	case bad != nil:
-		return missing(s.encode(), "state: what was kept of the steps before is not to be used, %v; the test begins anew with this step", bad)
+		return missing(s.encode(), "state: the saved state is invalid, %v; the test restarts with this step", bad)
 	case !within(config.Alpha, 0, 0.5) || !within(config.Beta, 0, 0.5) || !within(config.Limit, 0, 99):
-		return missing(s.encode(), "config: limit is %s, alpha %s, beta %s: allowed are above 0 to 99, and above 0 to 0.5 each",
+		return missing(s.encode(), "config: limit is %s, alpha %s, beta %s: all must be positive, limit at most 99, alpha and beta at most 0.5",
 			number(config.Limit), number(config.Alpha), number(config.Beta))
 	}
 	limit := config.Limit / 100
@@ -122,7 +122,7 @@ func evidence(config Config, s state, breach, pass float64) []byte {
 		LogPass   float64  `json:"log_e_not_below"`
 	}{config.Limit, config.Alpha, config.Beta, s.last, append([]counts{}, s.earlier...), breach, pass})
 	if err != nil { // finite numbers always marshal
-		panic("sequential: evidence does not marshal: " + err.Error())
+		panic("sequential: cannot marshal evidence: " + err.Error())
 	}
 	return data
 }

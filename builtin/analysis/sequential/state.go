@@ -87,7 +87,7 @@ func decodeState(b []byte) (s state, err error) {
 	case len(b) != leastState+countsLen*steps || steps < 0 || steps > maxEarlier:
 		return s, fmt.Errorf("it has %d bytes", len(b))
 	case b[0] != stateVersion:
-		return s, fmt.Errorf("it is of version %d instead of %d", b[0], stateVersion)
+		return s, fmt.Errorf("it has version %d instead of %d", b[0], stateVersion)
 	case binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli):
 		return s, errors.New("its checksum is wrong")
 	}
@@ -122,9 +122,9 @@ func advance(req *pluginv1.EvaluateRequest, now counts) (state, error) {
 	case err != nil:
 		return anew, err
 	case s.rollout != anew.rollout:
-		return anew, errors.New("it is of another rollout")
+		return anew, errors.New("it belongs to another rollout")
 	case s.step > anew.step, s.step == anew.step && s.began != anew.began:
-		return anew, errors.New("it is of another step than the rollout ever was in")
+		return anew, errors.New("it belongs to another step")
 	}
 	next := anew
 	next.earlier = s.earlier
@@ -132,7 +132,7 @@ func advance(req *pluginv1.EvaluateRequest, now counts) (state, error) {
 		next.earlier = append(next.earlier, s.last)
 	}
 	if len(next.earlier) > maxEarlier {
-		return anew, errors.New("it knows more steps than a rollout has")
+		return anew, errors.New("it has more steps than a rollout can have")
 	}
 	return next, nil
 }
