@@ -127,7 +127,7 @@ func (a *alarms) add(line string) {
 
 // alarmList is what is wrong with this host's state, for its status.
 func (h *Host) alarmList() []string {
-	lines := slices.Concat(h.ledger.Damaged(), h.alarms.list(), h.feeds.Alarms(), h.checks.Alarms(), h.supply.Problems())
+	lines := slices.Concat(h.ledger.Damaged(), h.rollouts.Alarms(), h.alarms.list(), h.feeds.Alarms(), h.checks.Alarms(), h.supply.Problems())
 	if h.issuer != nil {
 		lines = append(h.issuer.Alarms(), lines...)
 	}

@@ -36,7 +36,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		if !exists {
-			return refusal.New(refusal.NotFound, "there is no service %s: a flag, a policy or an endpoint creates it", name)
+			return refusal.New(refusal.NotFound, "service %s not found: register an endpoint or set a flag or policy to create it", name)
 		}
 		if reply.Rollout, err = s.Rollouts.Status(tx, name); err != nil && !refusal.Is(err, refusal.NotFound) {
 			return err
@@ -71,7 +71,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if built, err = s.Plane.Build(tx, name, before); err != nil {
 			return err
 		}
-		reply.Config = built.Config
+		reply.Config, reply.Warnings = built.Config, built.Warnings()
 		return nil
 	})
 	if err != nil {
@@ -92,7 +92,7 @@ func (s *ControlPlane) watchers(service string) *donav1.WatcherSummary {
 	return w
 }
 
-var errStopping = refusal.New(refusal.Unavailable, "this host is stopping: go on at another one, or again")
+var errStopping = refusal.New(refusal.Unavailable, "this host is stopping: retry, or use another host")
 
 // statusPause is the least time between two looks for one watcher of a status.
 const statusPause = 250 * time.Millisecond

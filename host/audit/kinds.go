@@ -11,7 +11,7 @@ import (
 
 var (
 	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256"
-	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail"
+	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred"
 	endpointKeys = "endpoint_id variant region reason"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256"
 )
@@ -25,7 +25,8 @@ var kinds = func() map[string][]string {
 		"flag.set":           flagKeys,
 		"flag.delete":        flagKeys,
 		"flag.exposure":      "flag variant reason config_version count others others_count",
-		"rollout.start":      "id canary stable steps step_seconds max_error_percent min_requests queries supersede retry",
+		"rollout.start":      "id canary stable steps step_seconds max_error_percent min_requests queries supersede retry max_latency_ms max_latency_ratio compare_stable failure_statuses success_statuses",
+		"weights.set":        "weights reason",
 		"rollout.step":       rolloutKeys,
 		"rollout.hold":       rolloutKeys,
 		"rollout.resume":     rolloutKeys,
@@ -35,7 +36,7 @@ var kinds = func() map[string][]string {
 		"rollout.abort":      rolloutKeys,
 		"rollout.supersede":  rolloutKeys,
 		"quarantine.lift":    "variant reason",
-		"policy.set":         "changed allowed_regions rule_id strategy probe",
+		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants",
 		"endpoint.register":  endpointKeys,
 		"endpoint.gone":      endpointKeys,
 		"call.decision":      "decision allowed_regions endpoint_id endpoint_region rule_id config_version count note",

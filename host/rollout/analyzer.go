@@ -27,7 +27,7 @@ var (
 	// ErrUnknownProvider means that no analysis plugin has that name.
 	ErrUnknownProvider = errors.New("rollout: no such analysis plugin")
 	// ErrProviderAway means that the plugin exists and cannot answer now.
-	ErrProviderAway = errors.New("rollout: the analysis plugin is away")
+	ErrProviderAway = errors.New("rollout: the analysis plugin is unavailable")
 )
 
 // Violation is one thing a provider does not accept in a query's config.
@@ -46,5 +46,5 @@ func (e *ConfigError) Error() string {
 	for i, v := range e.Violations {
 		parts[i] = fmt.Sprintf("%s: %s", v.Path, v.Message)
 	}
-	return "rollout: config refused: " + strings.Join(parts, "; ")
+	return "rollout: config rejected: " + strings.Join(parts, "; ")
 }

@@ -25,7 +25,12 @@ type Gate struct {
 	// CountsOnly leaves the rate to a query that tests it better, and asks for
 	// MinRequests only: two tests of one rate would roll back when either errs.
 	CountsOnly bool
+
+	fraction uint32 // basis points added to MaxErrorPercent
 }
+
+// limit is the highest acceptable error rate in basis points.
+func (g Gate) limit() uint32 { return g.MaxErrorPercent*perPercent + g.fraction }
 
 // Counts is what clients reported of the canary in the current step.
 type Counts struct {
@@ -47,7 +52,7 @@ func (g Gate) Needs(c Counts) uint64 {
 // between a rate and its bound. Below the minimum it says BREACH only when even
 // flawless requests up to the minimum could not bring the rate back.
 func (g Gate) Judge(c Counts) Check {
-	check := Check{Name: GateName, Provider: gateProvider, Bound: fmt.Sprintf("at most %d %% errors", g.MaxErrorPercent)}
+	check := Check{Name: GateName, Provider: gateProvider, Bound: fmt.Sprintf("at most %s %% errors", percent(g.limit()))}
 	if g.CountsOnly {
 		check.Bound = fmt.Sprintf("at least %d requests", g.needed())
 	}
@@ -56,29 +61,29 @@ func (g Gate) Judge(c Counts) Check {
 	}
 	short := g.Needs(c)
 	switch {
-	case short > 0 && !g.CountsOnly && exceeds(c.Errors, g.MaxErrorPercent, g.needed()):
+	case short > 0 && !g.CountsOnly && exceeds(c.Errors, g.limit(), g.needed()):
 		check.Verdict = Breach
-		check.Detail = fmt.Sprintf("%d errors already exceed %d %% of the %d requests needed (have %d)", c.Errors, g.MaxErrorPercent, g.needed(), c.Requests)
+		check.Detail = fmt.Sprintf("%d errors already exceed %s %% of the %d requests needed (have %d)", c.Errors, percent(g.limit()), g.needed(), c.Requests)
 	case short > 0:
 		check.Verdict = Missing
 		check.Detail = fmt.Sprintf("requests: have %d, need %d: need %d more", c.Requests, g.needed(), short)
 	case g.CountsOnly:
 		check.Verdict = Pass
-		check.Detail = fmt.Sprintf("requests: have %d, need %d; their error rate is for %s to judge", c.Requests, g.needed(), sequentialProvider)
-	case exceeds(c.Errors, g.MaxErrorPercent, c.Requests):
+		check.Detail = fmt.Sprintf("requests: have %d, need %d; the error rate is evaluated by %s", c.Requests, g.needed(), sequentialProvider)
+	case exceeds(c.Errors, g.limit(), c.Requests):
 		check.Verdict = Breach
-		check.Detail = fmt.Sprintf("%d of %d requests failed: above %d %%", c.Errors, c.Requests, g.MaxErrorPercent)
+		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %%", c.Errors, c.Requests, percent(g.limit()))
 	default:
 		check.Verdict = Pass
-		check.Detail = fmt.Sprintf("%d of %d requests failed: within %d %%", c.Errors, c.Requests, g.MaxErrorPercent)
+		check.Detail = fmt.Sprintf("%d of %d requests failed: within %s %%", c.Errors, c.Requests, percent(g.limit()))
 	}
 	return check
 }
 
-// exceeds reports errors/requests > percent/100, exactly.
-func exceeds(errors uint64, percent uint32, requests uint64) bool {
-	eh, el := bits.Mul64(errors, 100)
-	rh, rl := bits.Mul64(requests, uint64(percent))
+// exceeds reports errors/requests > basisPoints/10,000, exactly.
+func exceeds(errors uint64, basisPoints uint32, requests uint64) bool {
+	eh, el := bits.Mul64(errors, fullShare)
+	rh, rl := bits.Mul64(requests, uint64(basisPoints))
 	return eh > rh || eh == rh && el > rl
 }
 
@@ -94,6 +99,10 @@ type Query struct {
 	// max_value reads as; only the first can contradict a plugin's verdict.
 	MaxGiven bool
 	Timeout  time.Duration
+
+	initialDelay time.Duration
+	failureLimit uint32
+	firstStep    int
 }
 
 // fresh is how long ago an answer may have been asked for and still count.
@@ -108,7 +117,7 @@ func (q Query) bound() string {
 	case q.HasMax:
 		return "at most " + number(q.Max)
 	default:
-		return "by its provider"
+		return "set by the provider"
 	}
 }
 
@@ -150,6 +159,16 @@ type Check struct {
 	Detail   string    // one line: why this verdict. For MISSING it begins with the reason
 	Began    time.Time // store clock; zero for the gate and when nothing was measured
 	Result   Result    // what it was judged by; zero for the gate
+
+	noData        bool // the provider was queried and returned nothing usable
+	delayed       bool // within its initial delay
+	needsBaseline bool // undecidable until stable receives traffic
+}
+
+// with returns the check with another verdict.
+func (c Check) with(verdict Verdict, format string, args ...any) Check {
+	c.Verdict, c.Detail = verdict, fmt.Sprintf(format, args...)
+	return c
 }
 
 // proto is the check as the record and status carry it.
@@ -180,10 +199,11 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 	}
 	c.Began = r.Began
 	if age := now.Sub(r.Began); age > q.fresh() {
-		c.Detail = fmt.Sprintf("stale: asked %s ago, at most %s count", age.Round(time.Second), q.fresh())
+		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 		return c
 	}
 	c.Verdict, c.Detail = q.compare(r.Took)
+	c.noData = c.Verdict == Missing
 	if v := r.Took.Value; r.Took.HasValue && !math.IsNaN(v) && !math.IsInf(v, 0) {
 		c.Value, c.HasValue = v, true
 	}
@@ -200,7 +220,7 @@ func (q Query) compare(m Measurement) (Verdict, string) {
 	}
 	switch m.Verdict {
 	case Breach:
-		return Breach, told("breach, says its provider")
+		return Breach, told("the provider reported a breach")
 	case Pass:
 		// A pass whose own value says otherwise is no pass.
 		if m.HasValue && (math.IsNaN(m.Value) || math.IsInf(m.Value, 0)) {
@@ -211,9 +231,9 @@ func (q Query) compare(m Measurement) (Verdict, string) {
 				return Missing, "contradictory: a pass with a value out of bounds, " + why
 			}
 		}
-		return Pass, told("pass, says its provider")
+		return Pass, told("the provider reported a pass")
 	case Missing:
-		return Missing, told("its provider has no answer")
+		return Missing, told("the provider returned no result")
 	}
 	switch {
 	case !m.HasValue:
@@ -223,7 +243,7 @@ func (q Query) compare(m Measurement) (Verdict, string) {
 	case math.IsInf(m.Value, 1) && !q.HasMax:
 		return Missing, "nan: the value is +Inf and there is no upper bound"
 	case !q.HasMax && !q.HasMin:
-		return Missing, "no bound: the provider gave a value and no verdict"
+		return Missing, "no bound: the provider returned a value without a verdict"
 	}
 	ok, why := q.within(m.Value)
 	if !ok {

@@ -26,12 +26,8 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 	var after *statev1.Rollout
 	err := c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
 		status, event, after = nil, None, nil
-		exists, err := c.o.Service.Exists(tx, service)
-		if err != nil {
+		if err := c.mustExist(tx, service); err != nil {
 			return err
-		}
-		if !exists {
-			return refusal.New(refusal.NotFound, "there is no service %s", service)
 		}
 		if op, ok := opOf(req.GetAction()); ok {
 			after, event, err = c.operate(tx, actor, service, op, req.GetReason())
@@ -68,8 +64,37 @@ func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason s
 	if d.Refused != "" {
 		return nil, None, &refusal.Error{Kind: refusal.Precondition, Field: "action", Text: "is " + op.String() + ": " + d.Refused}
 	}
+	if !s.state.Phase.Live() {
+		if err := c.canUndo(tx, service, s); err != nil {
+			return nil, None, err
+		}
+	}
 	after, err := c.commit(tx, service, s, d, actor)
 	return after, d.Event, err
+}
+
+func (c *Controller) mustExist(tx store.ReadTx, service string) error {
+	exists, err := c.o.Service.Exists(tx, service)
+	if err == nil && !exists {
+		return refusal.New(refusal.NotFound, "service %s not found", service)
+	}
+	return err
+}
+
+// canUndo rejects the rollback of a finished rollout if it would take traffic
+// from a variant that the rollout does not know, or leave nothing to serve.
+func (c *Controller) canUndo(tx store.ReadTx, service string, s *scene) error {
+	p := s.state.Plan
+	if s.state.Phase == Aborted && s.evidence.fleet.stableDown && s.evidence.Endpoints > 0 {
+		return precondition("action", "is ROLLBACK: stable variant %s has no eligible endpoint", p.Stable)
+	}
+	w, _, err := c.o.Service.Weights(tx, service)
+	for _, v := range w.GetWeights() {
+		if v.GetWeight()+v.GetBasisPoints() > 0 && v.GetVariant() != p.Canary && v.GetVariant() != p.Stable {
+			return precondition("action", "is ROLLBACK: traffic has moved to %s since rollout %s; set the weights directly instead", v.GetVariant(), s.state.ID)
+		}
+	}
+	return err
 }
 
 func liftReason(reason string) string {

@@ -70,13 +70,15 @@ type Controller struct {
 	o       Options
 	log     hclog.Logger
 	metrics *metrics
+	fleet   fleetReader // nil if Options.Service is not one
 
 	wake chan struct{} // one slot: look again now
 
-	mu    sync.Mutex
-	evals map[evalKey]*evaluator // guarded by mu; queries of steps that run
-	seats chan struct{}          // one per evaluation in flight
-	wg    sync.WaitGroup         // evaluations in flight
+	mu     sync.Mutex
+	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
+	alarms map[string]string      // guarded by mu; by service
+	seats  chan struct{}          // one per evaluation in flight
+	wg     sync.WaitGroup         // evaluations in flight
 }
 
 const (
@@ -101,8 +103,9 @@ func New(o Options) *Controller {
 	if o.WallClock == nil {
 		o.WallClock = time.Now
 	}
+	fleet, _ := o.Service.(fleetReader)
 	return &Controller{
-		o: o, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
+		o: o, fleet: fleet, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
 		wake:  make(chan struct{}, 1),
 		evals: map[evalKey]*evaluator{},
 		seats: make(chan struct{}, maxEvaluations),
@@ -160,7 +163,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		return
 	}
 	c.metrics.live.Set(float64(len(live)))
-	running := map[string]string{}
+	running, alarms := map[string]string{}, map[string]string{}
 	for _, e := range live {
 		if ctx.Err() != nil {
 			return
@@ -174,10 +177,14 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		if only == everything && r != nil {
 			running[e.Member] = r.GetId()
 			c.evaluate(ctx, e.Member, r)
+			if s, err := stateOf(r); err == nil && s.alarm() != "" {
+				alarms[e.Member] = s.alarm()
+			}
 		}
 	}
 	if only == everything {
 		c.forget(running)
+		c.setAlarms(alarms)
 	}
 }
 
@@ -186,7 +193,7 @@ func (c *Controller) failed(ctx context.Context, op, service string, err error) 
 		return // on the way out
 	}
 	c.metrics.failures.Inc()
-	c.log.Error("a look at the rollouts failed; the next tick tries again", "op", op, "service", service, "error", err)
+	c.log.Error("cannot reconcile rollouts; retrying at the next tick", "op", op, "service", service, "error", err)
 }
 
 // errTransition ends a soft transaction that would have to be a hard one.
@@ -248,7 +255,7 @@ func (c *Controller) took(service string, event Event, r *statev1.Rollout) {
 		return
 	}
 	c.metrics.transitions.WithLabelValues(string(event)).Inc()
-	c.log.Info("rollout moved", "service", service, "rollout", r.GetId(), "event", string(event),
+	c.log.Info("rollout state changed", "service", service, "rollout", r.GetId(), "event", string(event),
 		"state", phaseOf(r.GetState()).String(), "step", r.GetStepIndex(), "reason", r.GetReason())
 }
 
@@ -280,6 +287,14 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 		Counts:    Counts{Requests: s.counts.GetCanary().GetRequests(), Errors: s.counts.GetCanary().GetErrors()},
 		Results:   c.results(service, s.record),
 	}
+	if s.state.inStep() {
+		if s.evidence.Traffic, err = loadTraffic(tx, service, s.record, s.counts, c.o.WallClock()); err != nil {
+			return nil, err
+		}
+	}
+	if s.evidence.fleet, err = c.loadFleet(tx, service, s.record, s.state.Plan); err != nil {
+		return nil, err
+	}
 	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
 	return s, err
 }
@@ -292,15 +307,25 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if d.NewStep { // asked only then: it ties the transaction to one base
 		revision = tx.Revision()
 	}
-	next := nextRecord(s.record, d, s.evidence.Counts, c.o.WallClock(), s.now, revision)
+	if d.NewStep && d.Next.share() == 0 { // a 0% step keeps the weights of PENDING
+		var err error
+		if _, revision, err = c.o.Service.Weights(tx, service); err != nil {
+			return nil, err
+		}
+	}
+	next := nextRecord(s.record, d, s.evidence.counts(), c.o.WallClock(), s.now, revision)
 	if d.Event == None {
 		if proto.Equal(s.record, next) {
 			return next, nil
 		}
 		return next, store.Save(tx, recordKey(service), next)
 	}
-	if d.Next.Percent() != s.state.Percent() {
-		if err := c.o.Service.PutWeights(tx, service, split(d.Next), d.Next.ID); err != nil {
+	if err := c.o.Service.PutWeights(tx, service, split(d.Next), d.Next.ID); err != nil {
+		return nil, err
+	}
+	if d.Next.fallback != "" && !d.Next.Phase.Live() && d.Event != Replaced {
+		next.FallbackVariant = ""
+		if err := c.o.Service.Quarantine(tx, service, d.Next.fallback, d.Next.ID, "deferred rollback completed"); err != nil {
 			return nil, err
 		}
 	}
@@ -317,6 +342,13 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		if err := tx.IndexDelete(liveIndex, service); err != nil {
 			return nil, err
 		}
+		if err := tx.Delete(openKey(service)); err != nil {
+			return nil, err
+		}
+	} else if !s.state.Phase.Live() { // a deferred rollback after promotion
+		if err := tx.IndexPut(liveIndex, service, uint64(next.GetCreatedMs())); err != nil {
+			return nil, err
+		}
 	}
 	if err := c.o.Audit.Append(tx, service, transitionEntry(s, d, next, actor)); err != nil {
 		return nil, err
@@ -325,13 +357,4 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		return next, c.o.Ended(tx, service, End{ID: d.Next.ID, Phase: d.Next.Phase, Reason: d.Next.Reason})
 	}
 	return next, nil
-}
-
-// split is the weights of a state: the canary first, so that its growing share
-// only adds units.
-func split(s State) []*donav1.VariantWeight {
-	return []*donav1.VariantWeight{
-		{Variant: s.Plan.Canary, Weight: s.Percent()},
-		{Variant: s.Plan.Stable, Weight: 100 - s.Percent()},
-	}
 }

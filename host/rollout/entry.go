@@ -23,13 +23,16 @@ func transitionEntry(s *scene, d Decision, next *statev1.Rollout, actor string) 
 	detail := map[string]string{
 		"id":           d.Next.ID,
 		"step":         strconv.Itoa(d.Next.Step),
-		"percent":      fmt.Sprint(d.Next.Percent()),
-		"from_percent": fmt.Sprint(s.state.Percent()),
-		"requests":     fmt.Sprint(s.evidence.Counts.Requests),
-		"errors":       fmt.Sprint(s.evidence.Counts.Errors),
+		"percent":      percent(d.Next.share()),
+		"from_percent": percent(s.state.share()),
+		"requests":     fmt.Sprint(s.evidence.counts().Requests),
+		"errors":       fmt.Sprint(s.evidence.counts().Errors),
 		"cause":        d.Cause,
 		"reason":       d.Next.Reason,
 		"missing":      clip(listMissing(d.Missing), maxMissing),
+	}
+	if d.Event == Held && d.Next.deferred != 0 {
+		detail["deferred"], detail["missing"] = d.Next.deferred.String(), d.Next.Plan.Stable+" "+s.evidence.stableProblem()
 	}
 	if version != 0 {
 		detail["config_version"] = strconv.FormatUint(version, 10)
@@ -95,7 +98,7 @@ func evidenceOf(s *scene, d Decision) []audit.Evidence {
 	}
 	sum := evidenceJSON{
 		Rollout: s.state.ID, Step: s.state.Step, ConfigVersion: s.record.GetWeightsVersion(), DwellMS: d.Next.Dwell.Milliseconds(),
-		Canary: countJSON{s.state.Plan.Canary, s.counts.GetCanary().GetRequests(), s.counts.GetCanary().GetErrors()},
+		Canary: countJSON{s.state.Plan.Canary, s.evidence.counts().Requests, s.evidence.counts().Errors},
 		Stable: countJSON{s.state.Plan.Stable, s.counts.GetStable().GetRequests(), s.counts.GetStable().GetErrors()},
 		Checks: []checkJSON{},
 	}
@@ -121,7 +124,7 @@ func evidenceOf(s *scene, d Decision) []audit.Evidence {
 	}
 	data, err := json.Marshal(sum)
 	if err != nil { // strings and integers always marshal
-		panic("rollout: evidence does not marshal: " + err.Error())
+		panic("rollout: cannot marshal evidence: " + err.Error())
 	}
 	return append([]audit.Evidence{{Kind: "checks", Data: data}}, raw...)
 }

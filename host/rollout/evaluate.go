@@ -57,19 +57,20 @@ func (c *Controller) results(service string, r *statev1.Rollout) []Result {
 // evaluate starts every query of a running step that is due. An evaluator that
 // never had a result is started at its step's first look.
 func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Rollout) {
-	if !running(r) {
+	s, err := stateOf(r)
+	if err != nil || !s.inStep() {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for i := range r.GetSpec().GetAnalysis() {
+	for i, q := range s.Plan.Queries {
 		key := evalKey{service, r.GetId(), i}
 		e := c.evals[key]
 		if e == nil {
 			e = &evaluator{}
 			c.evals[key] = e
 		}
-		if e.busy || time.Now().Before(e.due) {
+		if e.busy || !s.due(q, s.LastTick) || time.Now().Before(e.due) {
 			continue
 		}
 		select {
@@ -157,6 +158,11 @@ func (c *Controller) question(ctx context.Context, key evalKey, e *evaluator) (r
 		if err != nil {
 			return err
 		}
+		traffic, err := loadTraffic(tx, key.service, &r, counts, c.o.WallClock())
+		if err != nil {
+			return err
+		}
+		plan := planOf(r.GetSpec())
 		// The record's state is the newest of all hosts, and survives a restart.
 		state := handed
 		if kept := r.GetAnalysisState(); key.query < len(kept) && len(kept[key.query]) > 0 {
@@ -169,10 +175,14 @@ func (c *Controller) question(ctx context.Context, key evalKey, e *evaluator) (r
 			InstanceId: fmt.Sprintf("%s:%d", r.GetId(), key.query),
 			RolloutId:  r.GetId(), Service: key.service, Query: q,
 			CanaryVariant: r.GetSpec().GetCanaryVariant(), StableVariant: r.GetSpec().GetStableVariant(),
-			StepIndex: r.GetStepIndex(), StepPercent: r.GetSpec().GetSteps()[r.GetStepIndex()],
+			StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
 			StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
-			Canary:        pluginWindow(counts.GetCanary()), Stable: pluginWindow(counts.GetStable()),
+			Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
 			State: state,
+		}
+		// Open streams count as served requests, unless they would hide failures.
+		if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
+			w.Requests += traffic.canaryOpen.streams()
 		}
 		return nil
 	})
@@ -201,7 +211,7 @@ func judged(q *donav1.AnalysisQuery, m Measurement) Verdict {
 func why(err error) string {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return "timeout: its provider did not answer in time"
+		return "timeout: the provider did not respond in time"
 	case errors.Is(err, ErrProviderAway), errors.Is(err, ErrUnknownProvider):
 		return "plugin: " + err.Error()
 	default:

@@ -3,6 +3,7 @@ package rollout
 import (
 	"math/bits"
 	"slices"
+	"time"
 
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -45,32 +46,68 @@ func record(h *statev1.Histogram, us uint64, count uint64, success bool) {
 	if !success {
 		h.Errors += count
 	}
-	at := bucketOf(us)
-	if at >= len(h.Counts) {
-		h.Counts = append(h.Counts, make([]uint64, at+1-len(h.Counts))...)
+	h.Counts = addAt(h.Counts, bucketOf(us), count)
+}
+
+func addAt(counts []uint64, at int, n uint64) []uint64 {
+	if at >= len(counts) {
+		counts = append(counts, make([]uint64, at+1-len(counts))...)
 	}
-	h.Counts[at] += count
+	counts[at] += n
+	return counts
 }
 
 func addTo(sum, h *statev1.Histogram) {
 	sum.Requests += h.GetRequests()
 	sum.Errors += h.GetErrors()
-	if short := len(h.GetCounts()) - len(sum.Counts); short > 0 {
-		sum.Counts = append(sum.Counts, make([]uint64, short)...)
+	for i, n := range slices.Backward(h.GetCounts()) {
+		sum.Counts = addAt(sum.Counts, i, n)
 	}
-	for i, n := range h.GetCounts() {
-		sum.Counts[i] += n
+	for i, n := range slices.Backward(h.GetAbandoned()) {
+		sum.Abandoned = addAt(sum.Abandoned, i, n)
 	}
+}
+
+func sum(histograms ...*statev1.Histogram) *statev1.Histogram {
+	all := &statev1.Histogram{}
+	for _, h := range histograms {
+		addTo(all, h)
+	}
+	return all
+}
+
+// sumAfter adds up the part of a window that is later than a Unix second.
+func sumAfter(w *statev1.Window, second int64) *statev1.Histogram {
+	all := &statev1.Histogram{}
+	for _, b := range w.GetBuckets() {
+		if b.GetSecond() > second {
+			addTo(all, b.GetCalls())
+		}
+	}
+	return all
+}
+
+func total(counts []uint64) (n uint64) {
+	for _, count := range counts {
+		n += count
+	}
+	return n
+}
+
+// countAbove counts the calls in buckets that lie entirely above a latency.
+func countAbove(counts []uint64, d time.Duration) uint64 {
+	return total(counts[min(len(counts), bucketOf(uint64(d.Microseconds()))+1):])
+}
+
+func latencyAt(h *statev1.Histogram, percentile float64) time.Duration {
+	return time.Duration(quantile(h, percentile/100)) * time.Microsecond
 }
 
 // quantile is the latency that the share q of the calls does not exceed, in
 // microseconds, exact to 1/8; 0 when there are none. Inside a bucket calls are
 // taken to be spread evenly.
 func quantile(h *statev1.Histogram, q float64) uint64 {
-	var total uint64
-	for _, n := range h.GetCounts() {
-		total += n
-	}
+	total := total(h.GetCounts())
 	if total == 0 {
 		return 0
 	}

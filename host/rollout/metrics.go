@@ -4,6 +4,7 @@ import "github.com/prometheus/client_golang/prometheus"
 
 type metrics struct {
 	live        prometheus.Gauge
+	alarms      prometheus.Gauge
 	failures    prometheus.Counter
 	transitions *prometheus.CounterVec
 	evaluations *prometheus.CounterVec
@@ -12,16 +13,19 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		live: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "dona_rollouts_live", Help: "Rollouts that are not over, in the whole store.",
+			Name: "dona_rollouts_live", Help: "Rollouts in progress across all hosts.",
+		}),
+		alarms: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "dona_rollout_alarms", Help: "Rollouts with a deferred rollback or an exceeded progress deadline.",
 		}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "dona_rollout_tick_failures_total", Help: "Looks at a rollout that the store made fail; the next tick tries again.",
+			Name: "dona_rollout_tick_failures_total", Help: "Rollout reconciliations that failed on a store error and are retried.",
 		}),
 		transitions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dona_rollout_transitions_total", Help: "Transitions that this host wrote, by event.",
+			Name: "dona_rollout_transitions_total", Help: "Rollout transitions written by this host, by event.",
 		}, []string{"event"}),
 		evaluations: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dona_rollout_evaluations_total", Help: "Queries that this host had evaluated, by what came of it.",
+			Name: "dona_rollout_evaluations_total", Help: "Analysis queries evaluated by this host, by verdict.",
 		}, []string{"verdict"}),
 	}
 	for _, e := range []Event{Started, Stepped, Held, Resumed, WasPaused, Promote, Rollback, WasAborted, Replaced} {
@@ -31,7 +35,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		m.evaluations.WithLabelValues(verdict)
 	}
 	if reg != nil {
-		reg.MustRegister(m.live, m.failures, m.transitions, m.evaluations)
+		reg.MustRegister(m.live, m.alarms, m.failures, m.transitions, m.evaluations)
 	}
 	return m
 }

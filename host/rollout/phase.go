@@ -51,6 +51,8 @@ const (
 	PromoteAll     // all traffic to the canary now
 	Abort          // all traffic back to the stable variant
 	Supersede      // make room for another rollout
+	RollBack       // abort and quarantine the canary, also after promotion or abort
+	Approve        // approve the step that is awaiting approval
 )
 
 var ops = map[donav1.ControlRolloutRequest_Action]Op{
@@ -59,9 +61,11 @@ var ops = map[donav1.ControlRolloutRequest_Action]Op{
 	donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP: PromoteStep,
 	donav1.ControlRolloutRequest_ACTION_PROMOTE_ALL:  PromoteAll,
 	donav1.ControlRolloutRequest_ACTION_ABORT:        Abort,
+	donav1.ControlRolloutRequest_ACTION_ROLLBACK:     RollBack,
+	donav1.ControlRolloutRequest_ACTION_APPROVE:      Approve,
 }
 
-var opNames = [...]string{"none", "PAUSE", "RESUME", "PROMOTE_STEP", "PROMOTE_ALL", "ABORT", "SUPERSEDE"}
+var opNames = [...]string{"none", "PAUSE", "RESUME", "PROMOTE_STEP", "PROMOTE_ALL", "ABORT", "SUPERSEDE", "ROLLBACK", "APPROVE"}
 
 func (o Op) String() string {
 	if int(o) < len(opNames) {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -48,6 +49,7 @@ func timeoutOf(q *donav1.AnalysisQuery) time.Duration {
 func asked(spec *donav1.StartRolloutRequest, i int) *donav1.AnalysisQuery {
 	q := proto.CloneOf(spec.GetAnalysis()[i])
 	q.Provider, q.TimeoutMs = providerOf(q), uint32(timeoutOf(q).Milliseconds())
+	q.HasMinValue = hasMin(q)
 	if limitFromGate(q) {
 		if q.Config == nil {
 			q.Config = &structpb.Struct{}
@@ -55,7 +57,7 @@ func asked(spec *donav1.StartRolloutRequest, i int) *donav1.AnalysisQuery {
 		if q.Config.Fields == nil {
 			q.Config.Fields = map[string]*structpb.Value{}
 		}
-		q.Config.Fields[limitField] = structpb.NewNumberValue(float64(spec.GetMaxErrorPercent()))
+		q.Config.Fields[limitField] = structpb.NewNumberValue(float64(gateOf(spec).limit()) / perPercent)
 	}
 	return q
 }
@@ -65,25 +67,6 @@ func limitFromGate(q *donav1.AnalysisQuery) bool {
 	return providerOf(q) == sequentialProvider && q.GetConfig().GetFields()[limitField] == nil
 }
 
-func planOf(spec *donav1.StartRolloutRequest) Plan {
-	p := Plan{
-		Canary: spec.GetCanaryVariant(),
-		Stable: spec.GetStableVariant(),
-		Steps:  spec.GetSteps(),
-		Dwell:  time.Duration(spec.GetStepSeconds()) * time.Second,
-		Gate:   Gate{MaxErrorPercent: spec.GetMaxErrorPercent(), MinRequests: spec.GetMinRequests()},
-	}
-	for _, q := range spec.GetAnalysis() {
-		p.Gate.CountsOnly = p.Gate.CountsOnly || providerOf(q) == sequentialProvider
-		p.Queries = append(p.Queries, Query{
-			Name: q.GetName(), Provider: providerOf(q), Timeout: timeoutOf(q),
-			Max: q.GetMaxValue(), HasMax: !q.GetNoMaxValue(), MaxGiven: !q.GetNoMaxValue() && q.GetMaxValue() != 0,
-			Min: q.GetMinValue(), HasMin: q.GetHasMinValue(),
-		})
-	}
-	return p
-}
-
 // stateOf reads a record. A record that no Step can act on is an error: a
 // damaged rollout must stand still and not move traffic.
 func stateOf(r *statev1.Rollout) (State, error) {
@@ -91,10 +74,16 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		ID: r.GetId(), Plan: planOf(r.GetSpec()),
 		Phase: phaseOf(r.GetState()), PausedFrom: phaseOf(r.GetPausedFrom()),
 		Step: int(r.GetStepIndex()), StepStarted: fromMS(r.GetStepStartedMs()),
-		Dwell:    time.Duration(min(r.GetDwellMs(), math.MaxInt32*1000)) * time.Millisecond,
+		Dwell:    millis(r.GetDwellMs()),
 		LastTick: fromMS(r.GetLastTickMs()), GoneSince: fromMS(r.GetCanaryGoneSinceMs()),
-		Gone:   time.Duration(min(r.GetCanaryGoneMs(), math.MaxInt32*1000)) * time.Millisecond,
+		Gone:   millis(r.GetCanaryGoneMs()),
 		Reason: r.GetReason(), Unverified: r.GetUnverified(),
+
+		unmeasured: millis(r.GetUnmeasuredMs()), stalled: millis(r.GetStalledMs()),
+		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
+		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
+		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(),
+		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 	}
 	switch {
 	case s.Phase < Pending || s.Phase > Superseded:
@@ -117,13 +106,20 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.DwellMs, r.LastTickMs = uint64(n.Dwell.Milliseconds()), toMS(n.LastTick)
 	r.CanaryGoneSinceMs, r.CanaryGoneMs = toMS(n.GoneSince), uint64(n.Gone.Milliseconds())
 	r.Reason, r.Unverified = n.Reason, n.Unverified
-	r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
-	r.Analysis, r.AnalysisBeganMs = nil, nil
+	r.UnmeasuredMs, r.StalledMs = uint64(n.unmeasured.Milliseconds()), uint64(n.stalled.Milliseconds())
+	r.AwaitingApproval, r.Approved = n.awaitingApproval, n.approved
+	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()
+	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
+	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
+		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
+		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
+	}
 	if len(d.Checks) > 0 && len(r.AnalysisState) != len(n.Plan.Queries) {
 		r.AnalysisState = make([][]byte, len(n.Plan.Queries))
 	}
 	for i, c := range d.Checks {
-		if c.Provider == gateProvider && c.Name == GateName {
+		if i >= len(n.Plan.Queries) {
+			r.BuiltinChecks = append(r.BuiltinChecks, c.proto())
 			continue
 		}
 		r.Analysis = append(r.Analysis, c.proto())
@@ -142,12 +138,17 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	if d.NewStep {
 		r.StepStartedUnixMs, r.WeightsVersion = wall.UnixMilli(), revision
 		r.CanaryRequests, r.CanaryErrors = 0, 0
-		r.Analysis, r.AnalysisBeganMs = nil, nil
+		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
+		r.FirstWeightsVersion = cmp.Or(r.FirstWeightsVersion, old.GetWeightsVersion(), revision)
 	}
-	if !n.Phase.Live() && r.EndedMs == 0 {
+	if r.EndedMs = 0; !n.Phase.Live() {
 		r.EndedMs = toMS(now)
 	}
 	return r
+}
+
+func millis(ms uint64) time.Duration {
+	return time.Duration(min(ms, math.MaxInt32*1000)) * time.Millisecond
 }
 
 // fromMS and toMS keep the zero time as 0.

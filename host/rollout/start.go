@@ -7,8 +7,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -146,11 +146,11 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 		case errors.Is(err, ErrUnknownProvider):
 			return nil, refusal.Field(at+".provider", "is %s: no analysis plugin has that name", limits.Quote(providerOf(q)))
 		case errors.As(err, &bad):
-			return nil, refusal.Field(at+".config", "is not what %s accepts: %s", limits.Quote(providerOf(q)), violations(bad))
+			return nil, refusal.Field(at+".config", "is invalid for %s: %s", limits.Quote(providerOf(q)), violations(bad))
 		case err != nil:
 			away = &refusal.Error{Kind: refusal.Unavailable, Field: at + ".provider", Reason: "plugin", Cause: err,
-				Text: fmt.Sprintf("is %s: it is not running and cannot check the query; try again", limits.Quote(providerOf(q)))}
-		case !own && q.GetNoMaxValue() && !q.GetHasMinValue():
+				Text: fmt.Sprintf("is %s: the plugin is not running and cannot validate the query; try again", limits.Quote(providerOf(q)))}
+		case !own && q.GetNoMaxValue() && !hasMin(q):
 			return nil, refusal.Field(at+".no_max_value", "leaves the query without a bound, and %s gives no verdict of its own: set max_value or min_value", limits.Quote(providerOf(q)))
 		}
 	}
@@ -192,7 +192,7 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 			return err
 		}
 	}
-	if p.begun, err = c.begin(tx, actor, p.id, specOf(req), req); err != nil {
+	if p.begun, err = c.begin(tx, actor, p.id, fallbackFor(s, req), specOf(req), req); err != nil {
 		return err
 	}
 	return p.away // last: what else is refused is refused whether or not the plugin is there
@@ -202,26 +202,25 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 // quarantine has to be lifted for it.
 func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRolloutRequest) (lift bool, err error) {
 	service, canary, stable := req.GetService(), req.GetCanaryVariant(), req.GetStableVariant()
-	refuse := func(field, format string, args ...any) error {
-		return &refusal.Error{Kind: refusal.Precondition, Field: field, Text: fmt.Sprintf(format, args...)}
+	live := s != nil && s.state.Phase.Live()
+	deferred := live && s.state.deferred != 0
+	if !deferred || stable != s.state.Plan.Stable {
+		if err := c.checkStable(tx, service, canary, stable); err != nil {
+			return false, err
+		}
 	}
-	endpoints, err := c.o.Service.Endpoints(tx, service, stable)
-	if err != nil {
-		return false, err
-	}
-	if endpoints == 0 {
-		return false, refuse("stable_variant", "is %s, which has no endpoint in service %s: it would get all traffic", limits.Quote(stable), service)
-	}
-	if s != nil && s.state.Phase.Live() {
+	switch {
+	case !live:
+		if err := c.holdsAll(tx, service, stable); err != nil {
+			return false, err
+		}
+	case !deferred && !req.GetSupersede():
 		p := s.state.Plan
-		if !req.GetSupersede() {
-			return false, refuse("service", "%s has the live rollout %s (%s to %s, %s): ABORT it, or set supersede", service, s.state.ID, limits.Brief(p.Stable), limits.Brief(p.Canary), s.state.Phase)
-		}
-		if p.Stable != stable {
-			return false, refuse("stable_variant", "is %s, but the rollout to be superseded goes back to %s", limits.Brief(stable), limits.Brief(p.Stable))
-		}
-	} else if err := c.holdsAll(tx, service, stable, refuse); err != nil {
-		return false, err
+		return false, precondition("service", "%s has rollout %s in progress (%s to %s, %s): abort it or set supersede", service, s.state.ID, limits.Brief(p.Stable), limits.Brief(p.Canary), s.state.Phase)
+	case stable != s.state.Plan.Stable && (!deferred || stable != s.state.Plan.Canary):
+		return false, precondition("stable_variant", "is %s, but the stable variant of the rollout being superseded is %s", limits.Brief(stable), limits.Brief(s.state.Plan.Stable))
+	case s.state.deferred == RolledBack && canary == s.state.Plan.Canary && !req.GetRetry():
+		return false, precondition("canary_variant", "is %s, which is being rolled back: set retry", limits.Quote(canary))
 	}
 	q, err := c.o.Service.Quarantined(tx, service)
 	if err != nil {
@@ -230,10 +229,10 @@ func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRollout
 	for _, v := range q.GetVariants() {
 		switch v.GetVariant() {
 		case stable:
-			return false, refuse("stable_variant", "is %s, which is quarantined: nothing would pick it", limits.Quote(stable))
+			return false, precondition("stable_variant", "is %s, which is quarantined: lift the quarantine first", limits.Quote(stable))
 		case canary:
 			if !req.GetRetry() {
-				return false, refuse("canary_variant", "is %s, which was rolled back and is quarantined: set retry, or lift the quarantine first", limits.Quote(canary))
+				return false, precondition("canary_variant", "is %s, which was rolled back and is quarantined: set retry, or lift the quarantine first", limits.Quote(canary))
 			}
 			lift = true
 		}
@@ -241,7 +240,41 @@ func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRollout
 	return lift, nil
 }
 
-func (c *Controller) holdsAll(tx store.ReadTx, service, stable string, refuse func(field, format string, args ...any) error) error {
+// checkStable rejects a stable variant that cannot serve, unless it already has
+// the traffic and the canary is up: that rollout is the fix for an outage.
+func (c *Controller) checkStable(tx store.ReadTx, service, canary, stable string) error {
+	if n, err := c.o.Service.LegalEndpoints(tx, service, stable); err != nil || n > 0 {
+		return err
+	}
+	w, _, err := c.o.Service.Weights(tx, service)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(w.GetWeights(), func(v *donav1.VariantWeight) bool { return v.GetVariant() == stable && v.GetWeight() > 0 }) {
+		if n, err := c.o.Service.LegalEndpoints(tx, service, canary); err != nil || n > 0 {
+			return err
+		}
+	}
+	return precondition("stable_variant", "is %s, which has no endpoint in service %s that can serve: it would receive all traffic", limits.Quote(stable), service)
+}
+
+// fallbackFor names the variant that must keep serving when req replaces the
+// rollout of s while stable is unavailable.
+func fallbackFor(s *scene, req *donav1.StartRolloutRequest) string {
+	if s == nil || !s.state.Phase.Live() {
+		return ""
+	}
+	fallback := s.state.fallback
+	if s.state.deferred != 0 && (fallback == "" || s.evidence.Endpoints > 0) {
+		fallback = s.state.Plan.Canary
+	}
+	if fallback == req.GetCanaryVariant() || fallback == req.GetStableVariant() {
+		return ""
+	}
+	return fallback
+}
+
+func (c *Controller) holdsAll(tx store.ReadTx, service, stable string) error {
 	w, _, err := c.o.Service.Weights(tx, service)
 	if err != nil {
 		return err
@@ -251,21 +284,26 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, stable string, refuse fu
 	}
 	at := slices.IndexFunc(w.GetWeights(), func(v *donav1.VariantWeight) bool { return v.GetVariant() == stable })
 	if at < 0 || w.GetWeights()[at].GetWeight() != 100 {
-		return refuse("stable_variant", "is %s, which does not hold 100 %% of the traffic of service %s", limits.Quote(stable), service)
+		return precondition("stable_variant", "is %s, which does not have 100%% of the traffic of service %s", limits.Quote(stable), service)
 	}
 	return nil
 }
 
-func (c *Controller) begin(tx store.Tx, actor, id string, spec, req *donav1.StartRolloutRequest) (*statev1.Rollout, error) {
+func (c *Controller) begin(tx store.Tx, actor, id, fallback string, spec, req *donav1.StartRolloutRequest) (*statev1.Rollout, error) {
 	service := spec.GetService()
 	now := toMS(tx.Now())
 	r := &statev1.Rollout{
 		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1,
-		Reason: "waits for a legal endpoint of " + spec.GetCanaryVariant(),
+		Reason: "waiting for an eligible endpoint of " + spec.GetCanaryVariant(), FallbackVariant: fallback,
 	}
 	s, err := stateOf(r)
 	if err != nil {
 		return nil, err
+	}
+	if c.fleet != nil {
+		if r.StableRegions, err = c.fleet.EligibleRegions(tx, service, s.Plan.Stable); err != nil {
+			return nil, err
+		}
 	}
 	if err := c.o.Service.PutWeights(tx, service, split(s), id); err != nil {
 		return nil, err
@@ -294,9 +332,10 @@ func (c *Controller) lift(tx store.Tx, actor, service, variant, reason string) e
 }
 
 func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.Entry {
-	steps := make([]string, len(req.GetSteps()))
-	for i, p := range req.GetSteps() {
-		steps[i] = strconv.FormatUint(uint64(p), 10)
+	plan := planOf(req)
+	steps := make([]string, len(plan.Steps))
+	for i := range steps {
+		steps[i] = percent(plan.step(i).GetBasisPoints())
 	}
 	queries := make([]string, len(req.GetAnalysis()))
 	for i, q := range req.GetAnalysis() {
@@ -305,8 +344,16 @@ func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.
 	detail := map[string]string{
 		"id": id, "canary": req.GetCanaryVariant(), "stable": req.GetStableVariant(),
 		"steps": audit.Value(steps), "step_seconds": fmt.Sprint(req.GetStepSeconds()),
-		"max_error_percent": fmt.Sprint(req.GetMaxErrorPercent()), "min_requests": fmt.Sprint(req.GetMinRequests()),
+		"max_error_percent": percent(plan.Gate.limit()), "min_requests": fmt.Sprint(req.GetMinRequests()),
 		"queries": audit.Value(queries),
+	}
+	for key, value := range map[string]any{
+		"max_latency_ms": req.GetMaxLatencyMs(), "max_latency_ratio": req.GetMaxLatencyRatio(), "compare_stable": req.GetCompareStable(),
+		"failure_statuses": audit.Value(req.GetFailureStatuses()), "success_statuses": audit.Value(req.GetSuccessStatuses()),
+	} {
+		if !reflect.ValueOf(value).IsZero() {
+			detail[key] = fmt.Sprint(value)
+		}
 	}
 	return audit.Entry{Kind: "rollout.start", Actor: actor, Detail: detail}
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -26,19 +27,27 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 	if err != nil {
 		return nil, err
 	}
-	counts := Counts{Requests: r.GetCanaryRequests(), Errors: r.GetCanaryErrors()}
+	e := Evidence{Counts: Counts{Requests: r.GetCanaryRequests(), Errors: r.GetCanaryErrors()}}
 	if s.inStep() {
-		reported, err := loadCounts(tx, service, &r)
+		current, err := c.scene(tx, service)
 		if err != nil {
 			return nil, err
 		}
-		counts = Counts{Requests: reported.GetCanary().GetRequests(), Errors: reported.GetCanary().GetErrors()}
+		e = current.evidence
 	}
+	counts, open := e.counts(), e.Traffic.canaryOpen
 	st := &donav1.RolloutStatus{
 		Service: service, Id: s.ID, CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable,
 		State: s.Phase.proto(), StepIndex: uint32(s.Step), Steps: s.Plan.Steps,
-		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: r.GetDwellMs(),
-		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors,
+		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: uint64(max(0, s.Dwell-s.unmeasured).Milliseconds()),
+		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors, CanaryCrashes: s.crashes,
+		CanaryAbandoned: total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.waiting(0), CanaryStreams: open.streams(),
+		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(),
+	}
+	for i, step := range r.GetSpec().GetSchedule() {
+		st.Schedule = append(st.Schedule, &donav1.RolloutStep{
+			BasisPoints: step.GetBasisPoints(), Seconds: uint32(s.Plan.duration(i).Seconds()), Approval: step.GetApproval(),
+		})
 	}
 	if !s.StepStarted.IsZero() {
 		st.StepPercent = s.Plan.Steps[s.Step]
@@ -46,14 +55,28 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 	if s.Phase == Promoted {
 		st.StepPercent = 100
 	}
-	if s.Phase.Live() {
-		st.RequestsNeeded = s.Plan.Gate.Needs(counts)
+	if s.Phase.Live() && (!s.inStep() || s.share() > 0) {
+		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
 	}
 	for i, q := range s.Plan.Queries {
 		st.Analysis = append(st.Analysis, shown(&r, s, i, q, tx.Now()))
 	}
-	st.Analysis = append(st.Analysis, s.Plan.Gate.Judge(counts).proto())
-	st.Reason = reason(s, st)
+	switch {
+	case s.inStep() && s.deferred == 0:
+		for _, check := range s.builtinChecks(e, tx.Now()) {
+			st.Analysis = append(st.Analysis, check.proto())
+		}
+	case len(r.GetBuiltinChecks()) > 0:
+		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
+	default:
+		st.Analysis = append(st.Analysis, s.Plan.Gate.Judge(counts).proto())
+	}
+	if s.Phase == Aborted && c.fleet != nil {
+		if st.CanaryFlags, err = c.fleet.FlagsRoutingTo(tx, service, s.Plan.Canary); err != nil {
+			return nil, err
+		}
+	}
+	st.Reason = reason(s, e, st)
 	return st, nil
 }
 
@@ -65,9 +88,9 @@ func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.A
 	}
 	result := proto.CloneOf(r.GetAnalysis()[i])
 	began := fromMS(r.GetAnalysisBeganMs()[i])
-	if age := now.Sub(began); s.inStep() && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
+	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
 		result.Verdict = donav1.Verdict_VERDICT_MISSING
-		result.Detail = fmt.Sprintf("stale: asked %s ago, at most %s count", age.Round(time.Second), q.fresh())
+		result.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 	}
 	return bounded(result, q)
 }
@@ -82,32 +105,40 @@ func bounded(r *donav1.AnalysisResult, q Query) *donav1.AnalysisResult {
 
 // reason is the one line for people: where the rollout is, what is left to
 // serve, and what it lacks.
-func reason(s State, st *donav1.RolloutStatus) string {
+func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	switch {
 	case s.Phase == Promoted && s.Unverified:
-		return s.Reason + " (unverified: the evidence was not there)"
+		return s.Reason + " (unverified: checks were skipped)"
 	case !s.Phase.Live() || s.Phase == Pending:
 		return s.Reason
+	case s.deferred != 0:
+		return fmt.Sprintf("%s; %s is deferred because %s %s", s.Reason, s.deferred, s.Plan.Stable, cmp.Or(e.stableProblem(), "was unavailable"))
 	case !s.inStep():
-		return s.Reason + "; no step has begun"
+		return s.Reason + "; no step has started"
 	}
 	var b strings.Builder
 	if s.Phase == Paused {
 		fmt.Fprintf(&b, "%s; ", s.Reason)
 	}
-	left := max(0, s.Plan.Dwell-s.Dwell)
-	fmt.Fprintf(&b, "step %d of %d at %d %%: dwell %s of %s served, %s left", s.Step+1, len(s.Plan.Steps), s.Percent(),
-		s.Dwell.Round(100*time.Millisecond), s.Plan.Dwell, left.Round(100*time.Millisecond))
+	left := s.timeLeft()
+	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), percent(s.share()),
+		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.duration(s.Step), left.Round(100*time.Millisecond))
 	if s.Phase == Paused {
-		b.WriteString(" and frozen")
+		b.WriteString(" (timer stopped)")
 	}
 	for _, a := range st.GetAnalysis() {
 		if a.GetVerdict() != donav1.Verdict_VERDICT_PASS {
 			fmt.Fprintf(&b, "; %s: %s %s", a.GetName(), strings.TrimPrefix(a.GetVerdict().String(), "VERDICT_"), a.GetDetail())
 		}
 	}
+	if s.controlSplit {
+		b.WriteString("; traffic is split evenly to compare with stable")
+	}
+	if n := e.fleet.disconnected; n > 0 {
+		fmt.Fprintf(&b, "; canary endpoints recently lost, possibly crashed: %d", n)
+	}
 	if !s.GoneSince.IsZero() {
-		fmt.Fprintf(&b, "; no legal endpoint of %s for %s", s.Plan.Canary, s.Gone.Round(100*time.Millisecond))
+		fmt.Fprintf(&b, "; no eligible endpoint of %s for %s", s.Plan.Canary, s.Gone.Round(100*time.Millisecond))
 	}
 	return clip(b.String(), 2*maxReason)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/limits"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const (
@@ -15,19 +15,11 @@ const (
 	maxTick = 2 * time.Second
 	// goneBeats is how many heartbeats a canary may be without a legal endpoint.
 	goneBeats = 3
+	// restartBeats replaces goneBeats for a canary that left gracefully.
+	restartBeats = 24
 	// maxReason bounds the line that says what a rollout waits for, in bytes.
 	maxReason = 1 << 10
 )
-
-// Plan is what an operator asked for. It never changes while a rollout lives.
-type Plan struct {
-	Canary  string
-	Stable  string
-	Steps   []uint32 // percents, strictly rising, the last is 100
-	Dwell   time.Duration
-	Gate    Gate
-	Queries []Query
-}
 
 // State is a rollout between two ticks. Times are of the store's clock.
 type State struct {
@@ -43,6 +35,16 @@ type State struct {
 	Gone        time.Duration // ticked since
 	Reason      string        // why this phase; one line
 	Unverified  bool          // promoted without the evidence
+
+	// See statev1.Rollout for the meaning of these fields.
+	unmeasured, stalled        time.Duration
+	awaitingApproval, approved bool
+	controlSplit, keepSplit    bool
+	deferred                   Phase
+	crashes                    uint32
+	fallback                   string
+	stepsStarted               []int64
+	queryFailures              []*statev1.QueryFailures
 }
 
 // inStep reports whether a step has begun and is being judged.
@@ -50,16 +52,26 @@ func (s State) inStep() bool {
 	return s.Phase == Progressing || s.Phase == Holding || s.Phase == Paused && s.PausedFrom != Pending
 }
 
-// Percent is the canary's share of the traffic in this state.
-func (s State) Percent() uint32 {
+// Percent is the canary's share of the traffic in this state, rounded down.
+func (s State) Percent() uint32 { return s.share() / perPercent }
+
+// share is the canary's share of the traffic in basis points.
+func (s State) share() uint32 {
 	switch {
 	case s.Phase == Promoted:
-		return 100
-	case s.inStep():
-		return s.Plan.Steps[s.Step]
-	default:
+		return fullShare
+	case !s.inStep(), s.deferred != 0 && !s.keepSplit:
 		return 0
+	case s.controlSplit:
+		return controlShare
+	default:
+		return s.Plan.step(s.Step).GetBasisPoints()
 	}
+}
+
+// timeLeft is how much longer the step must be observed.
+func (s State) timeLeft() time.Duration {
+	return max(0, s.Plan.duration(s.Step)-(s.Dwell-s.unmeasured))
 }
 
 func (s State) last() bool { return s.Step == len(s.Plan.Steps)-1 }
@@ -72,6 +84,9 @@ type Evidence struct {
 	Heartbeat time.Duration
 	Counts    Counts
 	Results   []Result // the newest of each query, in the plan's order; may be short
+	Traffic   Traffic
+
+	fleet fleet
 }
 
 // Decision is what Step decided. With Event None and Refused empty, Next
@@ -81,7 +96,7 @@ type Decision struct {
 	Event   Event
 	Refused string // an operator's verb that this state does not allow, and why
 
-	Checks     []Check // the queries in the plan's order, then the gate; empty before the first step
+	Checks     []Check // the queries in the plan's order, then the built-in checks; empty before the first step
 	Missing    []Check // those of them that kept it from going on
 	Cause      string  // what moved it: breach, canary gone, evidence, dwell, operator, endpoint
 	Decisive   *Check  // the check that breached; nil when none did
@@ -95,14 +110,15 @@ type Decision struct {
 // but its arguments and changes none of them.
 func Step(s State, e Evidence, now time.Time) Decision {
 	d := Decision{Next: s}
-	if !s.Phase.Live() {
+	if undo := e.Op == RollBack && (s.Phase == Promoted || s.Phase == Aborted); !s.Phase.Live() && !undo {
 		if e.Op != NoOp {
-			d.Refused = fmt.Sprintf("the rollout is %s: it has ended", s.Phase)
+			d.Refused = fmt.Sprintf("the rollout is %s and has already ended", s.Phase)
 		}
 		return d
 	}
-	if s.inStep() {
-		d.Checks = s.judge(e, now)
+	if s.inStep() && s.deferred == 0 {
+		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
+		d.Checks = append(d.Checks, s.builtinChecks(e, now)...)
 	}
 	if e.Op != NoOp {
 		d.operate(s, e, now)
@@ -112,56 +128,90 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	n := &d.Next
 	served := min(maxTick, max(0, now.Sub(s.LastTick)))
 	n.LastTick = now
-	if s.Phase == Pending {
-		if e.Endpoints > 0 {
-			d.begin(0, now, "endpoint", "the canary has a legal endpoint")
-		}
-		return d
-	}
-	if !s.inStep() {
-		return d // paused before its first step
-	}
-	n.countGone(e.Endpoints, served, now)
-
-	if d.breached(e) {
-		return d
-	}
-	if s.Phase == Paused {
-		return d
-	}
-	if s.Phase == Progressing {
-		n.Dwell += served
-	}
-	d.Missing = missing(d.Checks, e)
 	switch {
-	case s.Phase == Holding:
-		if len(d.Missing) == 0 {
-			d.move(Resumed, Progressing, "evidence", "nothing is missing any more")
+	case s.deferred != 0:
+		d.withdraw(s.deferred, e, "stable available", s.Reason)
+	case s.Phase == Pending && e.Endpoints > 0:
+		d.begin(0, now, "endpoint", "the canary has an eligible endpoint")
+	case s.Phase == Pending:
+		d.stall(e, served, s.Reason)
+	case s.inStep():
+		n.countGone(e.Endpoints, served, now)
+		if e.fleet.stableDown && s.Plan.compares() {
+			n.Gone = 0 // a shared outage
 		}
-	case n.Dwell < s.Plan.Dwell:
-	case len(d.Missing) > 0:
-		d.move(Held, Holding, "evidence", "the dwell is served, evidence is missing: "+clip(listMissing(d.Missing), maxReason))
-	case s.last():
-		d.Verified = true
-		d.move(Promote, Promoted, "dwell", "every step served its dwell and passed its checks")
-	default:
-		d.Verified = true
-		d.begin(s.Step+1, now, "dwell", "the dwell is served and every check passed")
+		if e.fleet.crashes > s.crashes {
+			n.unmeasured = n.Dwell // the canary must survive a whole step
+		}
+		n.crashes = e.fleet.crashes
+		if !d.breached(e) && !d.obtainBaseline(now) && s.Phase != Paused {
+			d.progress(s, e, served, now)
+		}
 	}
 	return d
 }
 
-// judge looks at every check of the step.
-func (s State) judge(e Evidence, now time.Time) []Check {
-	checks := make([]Check, 0, len(s.Plan.Queries)+1)
-	for i, q := range s.Plan.Queries {
-		var r Result
-		if i < len(e.Results) {
-			r = e.Results[i]
+// progress counts a tick of a step without a breach, and advances if it is done.
+func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.Time) {
+	n := &d.Next
+	d.Missing = missing(d.Checks, e)
+	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.noData })
+	if s.Phase == Progressing {
+		n.Dwell += served
+		if unmeasured {
+			n.unmeasured += served
 		}
-		checks = append(checks, q.judge(r, s.ID, s.Step, now))
 	}
-	return append(checks, s.Plan.Gate.Judge(e.Counts))
+	blocked := s.Phase == Holding && slices.ContainsFunc(d.Missing, func(c Check) bool { return !c.delayed })
+	if (blocked || unmeasured) && d.stall(e, served, clip(listMissing(d.Missing), maxReason)) {
+		return
+	}
+	switch {
+	case s.Phase == Holding:
+		if len(d.Missing) == 0 {
+			d.move(Resumed, Progressing, "evidence", "all checks pass again")
+		}
+	case len(d.Missing) > 0 && n.Dwell >= s.Plan.duration(s.Step):
+		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
+	case n.timeLeft() > 0:
+	case s.Plan.step(s.Step).GetApproval() && !s.approved:
+		d.move(WasPaused, Paused, "approval", "awaiting approval")
+		n.PausedFrom, n.awaitingApproval = Progressing, true
+	case s.last():
+		d.Verified = true
+		d.move(Promote, Promoted, "dwell", "all steps completed and passed their checks")
+	default:
+		d.Verified = true
+		d.begin(s.Step+1, now, "dwell", "the previous step completed and passed its checks")
+	}
+}
+
+// stall counts time without progress, and reports whether that aborted the rollout.
+func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
+	n := &d.Next
+	if n.stalled += elapsed; n.stalled < n.Plan.deadline() || !n.Plan.spec.GetAbortOnDeadline() {
+		return false
+	}
+	d.withdraw(Aborted, e, "deadline", fmt.Sprintf("progress deadline of %s exceeded: %s", n.Plan.deadline(), why))
+	return true
+}
+
+// obtainBaseline restarts the step with half of the traffic on stable if a check
+// cannot be decided without it. A paused rollout stays paused.
+func (d *Decision) obtainBaseline(now time.Time) bool {
+	i := slices.IndexFunc(d.Checks, func(c Check) bool { return c.needsBaseline })
+	if i < 0 {
+		return false
+	}
+	n := &d.Next
+	to := Progressing
+	if n.Phase == Paused && !n.awaitingApproval {
+		to, n.PausedFrom = Paused, Progressing
+	}
+	d.move(Stepped, to, "baseline", "repeating the step at 50% to compare with stable: "+d.Checks[i].Detail)
+	d.newStep(n.Step, now)
+	n.controlSplit = true
+	return true
 }
 
 func (s *State) countGone(endpoints int, served time.Duration, now time.Time) {
@@ -175,31 +225,60 @@ func (s *State) countGone(endpoints int, served time.Duration, now time.Time) {
 	}
 }
 
-// breached rolls back when a check breached or the canary is gone for good.
+// breached rolls back if a check breached, or the canary keeps crashing or is gone.
 func (d *Decision) breached(e Evidence) bool {
-	if i := firstBreach(d.Checks); i >= 0 {
+	n := d.Next
+	beats := goneBeats
+	if n.GoneSince.Sub(e.fleet.drained) <= maxTick+goneBeats*e.Heartbeat {
+		beats = restartBeats
+	}
+	switch i := firstBreach(d.Checks); {
+	case i >= 0:
 		c := d.Checks[i]
 		d.Decisive = &c
-		d.rollback("breach", c.Name+": "+c.Detail)
-		return true
+		d.withdraw(RolledBack, e, "breach", c.Name+": "+c.Detail)
+	case n.crashes > n.Plan.maxCrashes():
+		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes()))
+	case !n.GoneSince.IsZero() && n.Gone >= time.Duration(beats)*e.Heartbeat:
+		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %d heartbeats", n.Plan.Canary, beats))
+	default:
+		return false
 	}
-	if !d.Next.GoneSince.IsZero() && d.Next.Gone >= goneBeats*e.Heartbeat {
-		d.rollback("canary gone", fmt.Sprintf("no legal endpoint of %s for %d heartbeats", d.Next.Plan.Canary, goneBeats))
-		return true
-	}
-	return false
+	return true
 }
 
-func (d *Decision) rollback(cause, reason string) {
-	d.Quarantine = true
-	d.move(Rollback, RolledBack, cause, reason)
+// withdraw ends the rollout as RolledBack or Aborted. If stable cannot take the
+// traffic, it holds instead, with the canary serving what stable cannot.
+func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
+	n := &d.Next
+	if n.deferred == RolledBack {
+		to = RolledBack // an abort does not cancel the quarantine
+	}
+	exposed := n.inStep() || n.Phase == Promoted
+	// An operator can always end a rollout that has nothing left to serve with.
+	useful := n.fallback != "" && n.Phase.Live() || exposed && (e.Endpoints > 0 || e.Op == NoOp)
+	if e.stableProblem() != "" && useful {
+		// Standby covers missing endpoints. It does not cover failing ones.
+		keep := n.inStep() && e.Endpoints > 0 && e.Traffic.stableFailing()
+		if n.deferred != to || n.keepSplit != keep {
+			d.move(Held, Holding, "stable unavailable", reason)
+			n.deferred, n.keepSplit = to, keep
+		}
+		return
+	}
+	event := WasAborted
+	if to == RolledBack {
+		event, d.Quarantine = Rollback, true
+	}
+	d.move(event, to, cause, reason)
+	n.deferred, n.keepSplit = 0, false
 }
 
 func (d *Decision) move(event Event, to Phase, cause, reason string) {
 	d.Event, d.Cause = event, cause
 	d.Next.Phase, d.Next.Reason = to, reason
 	if to != Paused {
-		d.Next.PausedFrom = 0
+		d.Next.PausedFrom, d.Next.awaitingApproval = 0, false
 	}
 }
 
@@ -213,73 +292,10 @@ func (d *Decision) newStep(step int, now time.Time) {
 	d.NewStep = true
 	n.Step, n.StepStarted, n.LastTick = step, now, now
 	n.Dwell, n.GoneSince, n.Gone = 0, time.Time{}, 0
-}
-
-// operate does what an operator asks, or says why not.
-func (d *Decision) operate(s State, e Evidence, now time.Time) {
-	n := &d.Next
-	words := func(otherwise string) string {
-		if e.OpReason != "" {
-			return e.OpReason
-		}
-		return otherwise
-	}
-	switch e.Op {
-	case Pause:
-		if s.Phase == Paused {
-			d.Refused = "the rollout is PAUSED already"
-			return
-		}
-		n.PausedFrom = s.Phase
-		d.move(WasPaused, Paused, "operator", words("paused by an operator"))
-		n.LastTick = now
-	case Resume:
-		if s.Phase != Paused {
-			d.Refused = fmt.Sprintf("the rollout is %s, not PAUSED", s.Phase)
-			return
-		}
-		d.move(Resumed, s.PausedFrom, "operator", words("resumed by an operator"))
-		n.LastTick = now
-	case PromoteStep, PromoteAll:
-		d.promote(s, e, now, words("promoted by an operator"))
-	case Abort:
-		d.move(WasAborted, Aborted, "operator", words("aborted by an operator"))
-	case Supersede:
-		d.move(Replaced, Superseded, "operator", words("another rollout took its place"))
-	default:
-		d.Refused = fmt.Sprintf("%s is no verb for a rollout", e.Op)
-	}
-}
-
-func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
-	if e.Op == PromoteStep && !s.inStep() {
-		d.Refused = "no step has begun: the rollout waits for an endpoint of " + limits.Quote(s.Plan.Canary)
-		if s.Phase == Paused {
-			d.Refused = "no step has begun: RESUME first"
-		}
-		return
-	}
-	if i := firstBreach(d.Checks); i >= 0 {
-		d.Refused = fmt.Sprintf("a BREACH stands: %s: %s", limits.Quote(d.Checks[i].Name), d.Checks[i].Detail)
-		return
-	}
-	if e.Endpoints == 0 {
-		d.Refused = fmt.Sprintf("the canary %s has no legal endpoint", limits.Quote(s.Plan.Canary))
-		return
-	}
-	d.Missing = missing(d.Checks, e)
-	d.Verified = s.inStep() && s.Dwell >= s.Plan.Dwell && len(d.Missing) == 0
-	switch {
-	case e.Op == PromoteAll || s.last():
-		d.Verified = d.Verified && s.last()
-		d.Next.Unverified = !d.Verified
-		d.move(Promote, Promoted, "operator", reason)
-	case s.Phase == Paused:
-		d.Event, d.Cause, d.Next.Reason = Stepped, "operator", reason
-		d.Next.PausedFrom = Progressing
-		d.newStep(s.Step+1, now)
-	default:
-		d.begin(s.Step+1, now, "operator", reason)
+	n.unmeasured, n.stalled, n.queryFailures = 0, 0, nil
+	n.awaitingApproval, n.approved, n.controlSplit = false, false, false
+	if len(n.stepsStarted) == step {
+		n.stepsStarted = append(slices.Clip(n.stepsStarted), toMS(now))
 	}
 }
 
@@ -297,7 +313,9 @@ func missing(checks []Check, e Evidence) []Check {
 		}
 	}
 	if e.Endpoints == 0 {
-		out = append(out, Check{Name: "canary endpoint", Provider: gateProvider, Verdict: Missing, Detail: "the canary has no legal endpoint"})
+		out = append(out, Check{Name: "canary endpoint", Provider: gateProvider, Verdict: Missing, Detail: "the canary has no eligible endpoint"})
+	} else if n := e.fleet.disconnected; n > 0 {
+		out = append(out, Check{Name: "canary endpoint", Provider: gateProvider, Verdict: Missing, Detail: fmt.Sprintf("%d recently lost, possibly crashed", n)})
 	}
 	return out
 }

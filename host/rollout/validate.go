@@ -28,27 +28,30 @@ func CheckStart(req *donav1.StartRolloutRequest) error {
 		}
 	}
 	if req.GetCanaryVariant() == req.GetStableVariant() {
-		return refusal.Field("canary_variant", "is %s, the same as stable_variant: allowed are two different variants", limits.Quote(req.GetCanaryVariant()))
+		return refusal.Field("canary_variant", "is %s, the same as stable_variant: the variants must differ", limits.Quote(req.GetCanaryVariant()))
 	}
 	return CheckPlan(req)
 }
 
 // CheckPlan is CheckStart without the service and the variants.
 func CheckPlan(req *donav1.StartRolloutRequest) error {
-	if err := checkSteps(req.GetSteps()); err != nil {
+	if err := checkSchedule(req); err != nil {
 		return err
 	}
 	if s := req.GetStepSeconds(); s < limits.MinStepSeconds || s > limits.MaxStepSeconds {
-		return refusal.Field("step_seconds", "is %d: allowed are %d to %d", s, limits.MinStepSeconds, limits.MaxStepSeconds)
+		return refusal.Field("step_seconds", "is %d: must be between %d and %d", s, limits.MinStepSeconds, limits.MaxStepSeconds)
 	}
 	if p := req.GetMaxErrorPercent(); p > 100 {
-		return refusal.Field("max_error_percent", "is %d: allowed are 0 to 100", p)
+		return refusal.Field("max_error_percent", "must be between 0 and 100, got %d", p)
+	}
+	if err := checkGates(req); err != nil {
+		return err
 	}
 	if n := req.GetMinRequests(); n > limits.MaxMinRequests {
-		return refusal.Field("min_requests", "is %d: allowed are at most %d", n, limits.MaxMinRequests)
+		return refusal.Field("min_requests", "is %d: the limit is %d", n, limits.MaxMinRequests)
 	}
 	if n := len(req.GetAnalysis()); n > limits.AnalysisQueries {
-		return refusal.Field("analysis", "has %d queries: allowed are at most %d", n, limits.AnalysisQueries)
+		return refusal.Field("analysis", "has %d queries: the limit is %d", n, limits.AnalysisQueries)
 	}
 	names := map[string]int{}
 	for i, q := range req.GetAnalysis() {
@@ -56,11 +59,14 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := checkQuery(at, q); err != nil {
 			return err
 		}
-		if p := req.GetMaxErrorPercent(); limitFromGate(q) && (p == 0 || p == 100) {
-			return refusal.Field(at+".config", "has no limit, and max_error_percent is %d, which no number of requests could show: set config.limit, or max_error_percent to 1 to 99", p)
+		if err := checkTolerances(at, q, len(req.GetSteps())+len(req.GetSchedule())); err != nil {
+			return err
+		}
+		if p := gateOf(req).limit(); limitFromGate(q) && (p == 0 || p > 99*perPercent) {
+			return refusal.Field(at+".config", "has no limit, and a max_error_percent of %s cannot be tested: set config.limit, or an error limit between 0.01 and 99", percent(p))
 		}
 		if first, taken := names[q.GetName()]; taken {
-			return refusal.Field(at+".name", "is %s, the name of analysis[%d] too: each query needs its own", limits.Quote(q.GetName()), first)
+			return refusal.Field(at+".name", "%s is already used by analysis[%d]: names must be unique", limits.Quote(q.GetName()), first)
 		}
 		names[q.GetName()] = i
 	}
@@ -69,15 +75,15 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 
 func checkSteps(steps []uint32) error {
 	if n := len(steps); n == 0 || n > limits.RolloutSteps {
-		return refusal.Field("steps", "has %d percents: allowed are 1 to %d, strictly rising, the last one 100", n, limits.RolloutSteps)
+		return refusal.Field("steps", "has %d entries: specify 1 to %d strictly increasing percentages that end at 100", n, limits.RolloutSteps)
 	}
 	last := uint32(0)
 	for i, p := range steps {
 		switch {
 		case p == 0 || p > 100:
-			return refusal.Field(fmt.Sprintf("steps[%d]", i), "is %d: allowed are 1 to 100", p)
+			return refusal.Field(fmt.Sprintf("steps[%d]", i), "must be between 1 and 100, got %d", p)
 		case p <= last:
-			return refusal.Field(fmt.Sprintf("steps[%d]", i), "is %d after %d: the percents must rise strictly", p, last)
+			return refusal.Field(fmt.Sprintf("steps[%d]", i), "is %d after %d: steps must be strictly increasing", p, last)
 		}
 		last = p
 	}
@@ -89,10 +95,10 @@ func checkSteps(steps []uint32) error {
 
 func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if q == nil {
-		return refusal.Field(at, "is empty: a query needs a name and what to ask")
+		return refusal.Field(at, "is empty: a name and a query are required")
 	}
 	if q.GetName() == "" || q.GetName() == GateName {
-		return refusal.Field(at+".name", "is %s: allowed is any other text of 1 to %d bytes", limits.Quote(q.GetName()), limits.NameLen)
+		return refusal.Field(at+".name", "%s is empty or reserved: use another name of 1 to %d bytes", limits.Quote(q.GetName()), limits.NameLen)
 	}
 	if err := refusal.Check(at+".name", limits.Text(q.GetName(), limits.NameLen)); err != nil {
 		return err
@@ -102,13 +108,13 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 		return err
 	}
 	if n := proto.Size(q.GetConfig()); n > limits.PluginConfigLen {
-		return refusal.Field(at+".config", "has %d bytes: allowed are at most %d", n, limits.PluginConfigLen)
+		return refusal.Field(at+".config", "has %d bytes: the limit is %d", n, limits.PluginConfigLen)
 	}
 	if err := checkSource(at, provider, q); err != nil {
 		return err
 	}
 	if t := q.GetTimeoutMs(); t > limits.QueryTimeoutMS {
-		return refusal.Field(at+".timeout_ms", "is %d: allowed are 1 to %d, and 0 for %d", t, limits.QueryTimeoutMS, defaultTimeout.Milliseconds())
+		return refusal.Field(at+".timeout_ms", "is %d: must be between 1 and %d, or 0 for the default of %d", t, limits.QueryTimeoutMS, defaultTimeout.Milliseconds())
 	}
 	return checkBounds(at, q)
 }
@@ -119,17 +125,17 @@ func checkSource(at, provider string, q *donav1.AnalysisQuery) error {
 	prometheus := provider == defaultProvider
 	paired := q.GetConfig().GetFields()["numerator"].GetStringValue() != ""
 	if q.GetQuery() == "" && prometheus && !paired {
-		return refusal.Field(at+".query", "is empty: the provider prometheus needs an instant query")
+		return refusal.Field(at+".query", "is empty: the prometheus provider requires an instant query")
 	}
 	if n := len(q.GetQuery()); n > limits.QueryLen {
-		return refusal.Field(at+".query", "has %d bytes: allowed are at most %d", n, limits.QueryLen)
+		return refusal.Field(at+".query", "has %d bytes: the limit is %d", n, limits.QueryLen)
 	}
 	raw := q.GetPrometheusUrl()
 	if raw == "" && !prometheus {
 		return nil
 	}
 	if n := len(raw); n > limits.URLLen {
-		return refusal.Field(at+".prometheus_url", "has %d bytes: allowed are at most %d", n, limits.URLLen)
+		return refusal.Field(at+".prometheus_url", "has %d bytes: the limit is %d", n, limits.URLLen)
 	}
 	u, err := url.Parse(raw)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
@@ -137,7 +143,7 @@ func checkSource(at, provider string, q *donav1.AnalysisQuery) error {
 	}
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		// A rollout's record and status are read by many: no place for a password.
-		return refusal.Field(at+".prometheus_url", "has user info, a query or a fragment: allowed are scheme, host, port and path")
+		return refusal.Field(at+".prometheus_url", "must not contain user info, a query or a fragment")
 	}
 	return nil
 }
@@ -148,11 +154,11 @@ func checkBounds(at string, q *donav1.AnalysisQuery) error {
 		value float64
 	}{{"max_value", q.GetMaxValue()}, {"min_value", q.GetMinValue()}} {
 		if math.IsNaN(b.value) || math.IsInf(b.value, 0) {
-			return refusal.Field(at+"."+b.field, "is %s: allowed are finite numbers", number(b.value))
+			return refusal.Field(at+"."+b.field, "must be a finite number, got %s", number(b.value))
 		}
 	}
-	if q.GetHasMinValue() && !q.GetNoMaxValue() && q.GetMinValue() > q.GetMaxValue() {
-		return refusal.Field(at+".min_value", "is %s, above max_value %s, so that nothing can pass: set no_max_value when only the lower bound counts",
+	if hasMin(q) && !q.GetNoMaxValue() && q.GetMinValue() > q.GetMaxValue() {
+		return refusal.Field(at+".min_value", "is %s, above max_value %s, so nothing can pass: set no_max_value for a lower bound only",
 			number(q.GetMinValue()), number(q.GetMaxValue()))
 	}
 	return nil
@@ -166,7 +172,7 @@ func CheckControl(req *donav1.ControlRolloutRequest) error {
 	_, known := opOf(req.GetAction())
 	lift := req.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE
 	if !known && !lift {
-		return refusal.Field("action", "is %d: allowed are PAUSE, RESUME, PROMOTE_STEP, PROMOTE_ALL, ABORT and LIFT_QUARANTINE", req.GetAction())
+		return refusal.Field("action", "must be PAUSE, RESUME, APPROVE, PROMOTE_STEP, PROMOTE_ALL, ABORT, ROLLBACK or LIFT_QUARANTINE, got %d", req.GetAction())
 	}
 	if err := refusal.Check("reason", limits.Text(req.GetReason(), limits.ReasonLen)); err != nil {
 		return err

@@ -29,42 +29,71 @@ func windowIndex(service string) string        { return "win/" + service }
 // receipt. The caller has fenced the batch, so each call comes here once; calls
 // outside the limits it should have dropped are left out again.
 //
-// A call counts for the step when it was decided on the step's weights: its
-// config version is not below the one that began the step. A call that names no
-// version counts from the moment the step began.
+// A call counts for the step when it was decided on the step's weights, and as a
+// late call when it was decided in an earlier step of the same rollout. A call
+// that names no version is attributed by its time.
 func (c *Controller) Report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {
+	return report(tx, service, calls, wall, false)
+}
+
+// ReportAbandoned is Report for calls that the caller cancelled.
+func (c *Controller) ReportAbandoned(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {
+	return report(tx, service, calls, wall, true)
+}
+
+// recorder adds a call to a histogram.
+type recorder func(*statev1.Histogram, *donav1.CallOutcome)
+
+func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time, abandoned bool) error {
 	calls = slices.DeleteFunc(slices.Clone(calls), func(call *donav1.CallOutcome) bool { return !usable(call, service, wall) })
 	if len(calls) == 0 {
 		return nil
-	}
-	if err := addToWindows(tx, service, calls, wall); err != nil {
-		return err
 	}
 	var r statev1.Rollout
 	if _, err := store.Load(tx, recordKey(service), &r); err != nil {
 		return err
 	}
-	if !running(&r) {
-		return nil
+	var statuses classifier
+	add := func(h *statev1.Histogram, call *donav1.CallOutcome) {
+		if abandoned {
+			h.Abandoned = addAt(h.Abandoned, bucketOf(call.GetLatencyUs()), countOf(call))
+		} else {
+			record(h, call.GetLatencyUs(), countOf(call), statuses.succeeded(call))
+		}
 	}
-	counts, err := loadCounts(tx, service, &r)
+	if running(&r) {
+		statuses = classifierOf(r.GetSpec())
+		if err := addToStep(tx, service, &r, calls, add); err != nil {
+			return err
+		}
+	}
+	return addToWindows(tx, service, calls, wall, add)
+}
+
+func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.CallOutcome, add recorder) error {
+	counts, err := loadCounts(tx, service, r)
 	if err != nil {
 		return err
 	}
 	changed := false
 	for _, call := range calls {
-		h := counts.Canary
+		h, late := counts.Canary, counts.LateCanary
 		switch call.GetVariant() {
 		case r.GetSpec().GetCanaryVariant():
 		case r.GetSpec().GetStableVariant():
-			h = counts.Stable
+			h, late = counts.Stable, counts.LateStable
 		default:
 			continue
 		}
-		if ofStep(call, &r) {
-			record(h, call.GetLatencyUs(), countOf(call), call.GetSuccess())
-			changed = true
+		switch {
+		case ofStep(call, r):
+			add(h, call)
+		case ofRollout(call, r):
+			add(late, call)
+		default:
+			continue
 		}
+		changed = true
 	}
 	if !changed {
 		return nil
@@ -96,6 +125,14 @@ func ofStep(call *donav1.CallOutcome, r *statev1.Rollout) bool {
 	return call.GetConfigVersion() >= r.GetWeightsVersion()
 }
 
+// ofRollout reports whether a call was decided in any step of the rollout.
+func ofRollout(call *donav1.CallOutcome, r *statev1.Rollout) bool {
+	if started := r.GetStepsStartedMs(); call.GetConfigVersion() == 0 && len(started) > 0 {
+		return call.GetUnixMs() >= r.GetStepStartedUnixMs()-(r.GetStepStartedMs()-started[0])
+	}
+	return r.GetFirstWeightsVersion() != 0 && call.GetConfigVersion() >= r.GetFirstWeightsVersion()
+}
+
 // loadCounts reads what the reports of the record's step add up to. Counts of
 // another rollout or step read as none.
 func loadCounts(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.StepCounts, error) {
@@ -104,18 +141,21 @@ func loadCounts(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.S
 		return nil, err
 	}
 	if c.GetRolloutId() != r.GetId() || c.GetStepIndex() != r.GetStepIndex() || c.GetWeightsVersion() != r.GetWeightsVersion() {
-		c = statev1.StepCounts{RolloutId: r.GetId(), StepIndex: r.GetStepIndex(), WeightsVersion: r.GetWeightsVersion()}
+		var earlier *statev1.Histogram
+		if c.GetRolloutId() == r.GetId() {
+			earlier = sum(c.EarlierStable, c.Stable, c.LateStable)
+		}
+		c = statev1.StepCounts{RolloutId: r.GetId(), StepIndex: r.GetStepIndex(), WeightsVersion: r.GetWeightsVersion(), EarlierStable: earlier}
 	}
-	if c.Canary == nil {
-		c.Canary = &statev1.Histogram{}
-	}
-	if c.Stable == nil {
-		c.Stable = &statev1.Histogram{}
+	for _, h := range []**statev1.Histogram{&c.Canary, &c.Stable, &c.LateCanary, &c.LateStable} {
+		if *h == nil {
+			*h = &statev1.Histogram{}
+		}
 	}
 	return &c, nil
 }
 
-func addToWindows(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {
+func addToWindows(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time, add recorder) error {
 	oldest := wall.Unix() - windowSeconds
 	byVariant := map[string][]*donav1.CallOutcome{}
 	for _, call := range calls {
@@ -147,7 +187,7 @@ func addToWindows(tx store.Tx, service string, calls []*donav1.CallOutcome, wall
 				continue
 			}
 		}
-		if err := addToWindow(tx, service, variant, &w, byVariant[variant], oldest); err != nil {
+		if err := addToWindow(tx, service, variant, &w, byVariant[variant], oldest, add); err != nil {
 			return err
 		}
 	}
@@ -158,15 +198,15 @@ func addToWindows(tx store.Tx, service string, calls []*donav1.CallOutcome, wall
 	if _, err := store.Load(tx, windowKey(service, otherVariant), &w); err != nil {
 		return err
 	}
-	return addToWindow(tx, service, otherVariant, &w, rest, oldest)
+	return addToWindow(tx, service, otherVariant, &w, rest, oldest, add)
 }
 
 // addToWindow adds calls, of which there is one at least, to a variant's window w
 // and saves it.
-func addToWindow(tx store.Tx, service, variant string, w *statev1.Window, calls []*donav1.CallOutcome, oldest int64) error {
+func addToWindow(tx store.Tx, service, variant string, w *statev1.Window, calls []*donav1.CallOutcome, oldest int64, add recorder) error {
 	dropBefore(w, oldest)
 	for _, call := range calls {
-		record(bucketAt(w, call.GetUnixMs()/1000), call.GetLatencyUs(), countOf(call), call.GetSuccess())
+		add(bucketAt(w, call.GetUnixMs()/1000), call)
 	}
 	newest := w.Buckets[len(w.Buckets)-1].GetSecond()
 	if err := tx.IndexPut(windowIndex(service), variant, uint64(newest)); err != nil {
@@ -239,17 +279,13 @@ func (c *Controller) Stats(tx store.ReadTx, service string, wall time.Time) ([]*
 		if _, err := store.Load(tx, windowKey(service, m.Member), &w); err != nil {
 			return nil, err
 		}
-		dropBefore(&w, oldest)
-		var sum statev1.Histogram
-		for _, b := range w.Buckets {
-			addTo(&sum, b.GetCalls())
-		}
-		if sum.Requests == 0 {
+		sum := sumAfter(&w, oldest)
+		if sum.Requests == 0 && len(sum.Abandoned) == 0 {
 			continue
 		}
 		stats = append(stats, &donav1.VariantStats{
-			Variant: m.Member, Requests: sum.Requests, Errors: sum.Errors, WindowSeconds: windowSeconds,
-			P50Us: quantile(&sum, 0.50), P95Us: quantile(&sum, 0.95), P99Us: quantile(&sum, 0.99),
+			Variant: m.Member, Requests: sum.Requests, Errors: sum.Errors, Abandoned: total(sum.Abandoned), WindowSeconds: windowSeconds,
+			P50Us: quantile(sum, 0.50), P95Us: quantile(sum, 0.95), P99Us: quantile(sum, 0.99),
 		})
 	}
 	return stats, nil

@@ -69,6 +69,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := next.readEndpoints(tx, service, previous); err != nil {
 		return nil, err
 	}
+	failOver(next.Config)
 	next.seal()
 	return next, nil
 }

@@ -29,8 +29,8 @@ func parse(key string, value []byte, m proto.Message) error {
 }
 
 var (
-	errUnparsed = errors.New("it does not parse")
-	errLacking  = errors.New("it lacks what it is about")
+	errUnparsed = errors.New("it cannot be parsed")
+	errLacking  = errors.New("a required field is missing")
 )
 
 func whole(m proto.Message) error {

@@ -26,6 +26,9 @@ var _ session.Plane = (*Plane)(nil)
 func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload proto.Message) error {
 	beat := payload.(*donav1.EndpointHeartbeat)
 	key := endpointKey(lease.Scope, lease.Id)
+	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope)); err != nil {
+		return err // prefetch, for one round trip
+	}
 	var old statev1.EndpointState
 	version, damaged, err := loadOld(tx, key, &old)
 	if err != nil {
@@ -39,7 +42,9 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 		Capacity:     beat.Capacity,
 		Generation:   lease.Generation,
 		RegisteredMs: tx.Now().UnixMilli(),
-		Draining:     beat.Draining,
+		Draining:     beat.Draining || beat.Failed,
+		Failed:       beat.Failed,
+		InstanceId:   beat.InstanceId,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -59,6 +64,9 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 	if version != 0 && !damaged {
 		was = &old
 	} else if err := tx.IndexPut(endpointIndex(lease.Scope), lease.Id, 0); err != nil {
+		return err
+	}
+	if err := p.noteRegistration(tx, lease.Scope, previous, was, next); err != nil {
 		return err
 	}
 	if same && unseen(&old, next) {
@@ -90,13 +98,13 @@ func (p *Plane) Beat(tx store.Tx, lease *statev1.Lease, payload proto.Message) e
 	var old statev1.EndpointState
 	version, damaged, err := loadOld(tx, key, &old)
 	if damaged {
-		return refusal.New(refusal.Aborted, "what the host kept of this endpoint is damaged: register again")
+		return refusal.New(refusal.Aborted, "the stored record of this endpoint is corrupt: register again")
 	}
 	if err != nil || version == 0 {
 		return err
 	}
 	next := proto.Clone(&old).(*statev1.EndpointState)
-	next.Draining = beat.Draining
+	next.Draining, next.Failed = beat.Draining || beat.Failed, beat.Failed
 	if beat.Capacity != 0 {
 		next.Capacity = beat.Capacity
 	}
@@ -111,6 +119,9 @@ func (p *Plane) Beat(tx store.Tx, lease *statev1.Lease, payload proto.Message) e
 	}
 	if unseen(&old, next) {
 		return nil
+	}
+	if err := p.noteUpdate(tx, lease.Scope, &old, next); err != nil {
+		return err
 	}
 	return p.touch(tx, lease.Scope, endpointChange(&old, next))
 }
@@ -135,6 +146,13 @@ func (p *Plane) Ended(tx store.Tx, lease *statev1.Lease, reason session.Reason) 
 	c := change{recount: true, removal: true}
 	if !damaged {
 		c = endpointChange(&old, nil)
+		how := disconnected
+		if reason == session.Goodbye {
+			how = drained
+		}
+		if err := p.noteDeparture(tx, lease.Scope, &old, how); err != nil {
+			return err
+		}
 	}
 	if err := p.touch(tx, lease.Scope, c); err != nil {
 		return err
@@ -168,6 +186,7 @@ func endpointChange(from, to *statev1.EndpointState) change {
 	}
 	// What clients must stop using soon, they hear of soon.
 	c.removal = live(from) && !live(to)
+	c.arrival = live(to) && !live(from)
 	c.cell = func(head *statev1.ServiceHead) {
 		if live(from) {
 			if at := cell(head, from.Endpoint.Variant, from.Endpoint.Region); at.Live > 0 {

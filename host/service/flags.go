@@ -22,7 +22,7 @@ import (
 func CheckFlag(req *donav1.SetFlagRequest) error {
 	rule := req.GetRule()
 	if rule == nil {
-		return refusal.Field("rule", "is absent: it names the service and the flag")
+		return refusal.Field("rule", "is required and must name the service and the flag")
 	}
 	if err := refusal.Check("rule.service", limits.Service(rule.Service)); err != nil {
 		return err
@@ -34,15 +34,18 @@ func CheckFlag(req *donav1.SetFlagRequest) error {
 		return nil
 	}
 	if rule.RolloutPercent > 100 {
-		return refusal.Field("rule.rollout_percent", "is %d: allowed are 0 to 100", rule.RolloutPercent)
+		return refusal.Field("rule.rollout_percent", "must be between 0 and 100, got %d", rule.RolloutPercent)
 	}
-	if rule.RolloutVariant != "" || rule.RolloutPercent > 0 {
+	if most := min(99, 100*(100-rule.RolloutPercent)); rule.RolloutFraction > most {
+		return refusal.Field("rule.rollout_fraction", "must be at most %d, got %d", most, rule.RolloutFraction)
+	}
+	if rule.RolloutVariant != "" || rule.RolloutPercent+rule.RolloutFraction > 0 {
 		if err := refusal.Check("rule.rollout_variant", limits.Name(rule.RolloutVariant)); err != nil {
 			return err
 		}
 	}
 	if rule.HashVersion > 1 {
-		return refusal.Field("rule.hash_version", "is %d: known are 0 and 1 (dona-bucket-v1)", rule.HashVersion)
+		return refusal.Field("rule.hash_version", "must be 0 or 1 (dona-bucket-v1), got %d", rule.HashVersion)
 	}
 	for i, t := range rule.Targeting {
 		at := fmt.Sprintf("rule.targeting[%d].", i)
@@ -132,7 +135,7 @@ func flagBytes(rule *donav1.FlagRule) int { return elementBytes(proto.Size(rule)
 func flagDetail(rule *donav1.FlagRule) map[string]string {
 	d := map[string]string{
 		"flag":            rule.Flag,
-		"rollout_percent": strconv.FormatUint(uint64(rule.RolloutPercent), 10),
+		"rollout_percent": strconv.FormatFloat(float64(100*rule.RolloutPercent+rule.RolloutFraction)/100, 'f', -1, 64),
 		"rollout_variant": rule.RolloutVariant,
 	}
 	if rule.Disabled {

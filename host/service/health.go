@@ -91,5 +91,8 @@ func (p *Plane) SetOut(tx store.Tx, service, id string, registeredMs int64, out 
 	if err := store.Save(tx, key, to); err != nil {
 		return err
 	}
+	if err := p.noteDeparture(tx, service, &from, crashed); err != nil {
+		return err
+	}
 	return p.touch(tx, service, endpointChange(&from, to))
 }

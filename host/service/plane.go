@@ -74,6 +74,7 @@ func leaseKey(service, endpoint string) string { return "lease/service/" + servi
 type change struct {
 	urgent     bool // a rollback, quarantine or residency change
 	removal    bool // an endpoint ended or drains
+	arrival    bool // an endpoint starts to serve
 	endpoints  int
 	flags      int
 	bytes      int
@@ -106,11 +107,11 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	endpoints, flags, bytes := int(head.Endpoints)+c.endpoints, int(head.Flags)+c.flags, int(head.EncodedBytes)+c.bytes
 	switch {
 	case c.endpoints > 0 && endpoints > limits.EndpointsPerService:
-		return refusal.New(refusal.Exhausted, "service %s has %d endpoints: allowed are at most %d", service, head.Endpoints, limits.EndpointsPerService)
+		return refusal.New(refusal.Exhausted, "service %s has %d endpoints: the limit is %d", service, head.Endpoints, limits.EndpointsPerService)
 	case c.flags > 0 && flags > limits.FlagsPerService:
-		return refusal.New(refusal.Exhausted, "service %s has %d flags: allowed are at most %d", service, head.Flags, limits.FlagsPerService)
+		return refusal.New(refusal.Exhausted, "service %s has %d flags: the limit is %d", service, head.Flags, limits.FlagsPerService)
 	case c.bytes > 0 && !c.must && bytes+frameBytes(service) > limits.SnapshotBytes:
-		return refusal.New(refusal.Exhausted, "the snapshot of service %s would have %d bytes: allowed are at most %d", service, bytes+frameBytes(service), limits.SnapshotBytes)
+		return refusal.New(refusal.Exhausted, "the snapshot of service %s would have %d bytes: the limit is %d", service, bytes+frameBytes(service), limits.SnapshotBytes)
 	}
 	head.Endpoints, head.Flags, head.EncodedBytes = uint32(max(endpoints, 0)), uint32(max(flags, 0)), uint64(max(bytes, 0))
 	head.Configured = head.Configured || c.configured
@@ -132,7 +133,10 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 			return err
 		}
 	}
-	return store.Save(tx, headKey(service), &head)
+	if err := store.Save(tx, headKey(service), &head); err != nil || !c.arrival {
+		return err
+	}
+	return p.holdNewVariants(tx, service)
 }
 
 func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) error {
@@ -141,7 +145,7 @@ func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) e
 		return err
 	}
 	if list.Count >= limits.Services {
-		return refusal.New(refusal.Exhausted, "there are %d services: allowed are at most %d", list.Count, limits.Services)
+		return refusal.New(refusal.Exhausted, "there are %d services: the limit is %d", list.Count, limits.Services)
 	}
 	list.Count++
 	if err := store.Save(tx, servicesKey, &list); err != nil {

@@ -89,7 +89,7 @@ func (p *Planner) Run(ctx context.Context) error {
 	for moved := true; ; {
 		if moved {
 			if err := p.look(ctx); err != nil && ctx.Err() == nil {
-				p.log.Error("cannot look at the services to plan", "error", err)
+				p.log.Error("cannot list services for planning", "error", err)
 			}
 		}
 		for _, service := range p.due(time.Now()) {
@@ -212,7 +212,7 @@ func (p *Planner) plan(ctx context.Context, service string) {
 	switch {
 	case err != nil:
 		if ctx.Err() == nil && !errors.Is(err, errOvertaken) {
-			p.log.Error("cannot read what to plan", "service", service, "error", err)
+			p.log.Error("cannot read plan inputs", "service", service, "error", err)
 		}
 		p.done(service, retry(planRetry))
 		return
@@ -229,7 +229,7 @@ func (p *Planner) plan(ctx context.Context, service string) {
 		return
 	case err != nil:
 		if !failedBefore {
-			p.log.Warn("no plan from the strategy: the last good one stays", "service", service, "strategy", job.strategy, "error", err)
+			p.log.Warn("the strategy returned no plan; keeping the last good one", "service", service, "strategy", job.strategy, "error", err)
 		}
 		if err := p.plane.fallBack(ctx, service, job, err); err != nil && ctx.Err() == nil && !errors.Is(err, errOvertaken) {
 			p.log.Error("cannot store the fallback plan", "service", service, "error", err)

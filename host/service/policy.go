@@ -45,7 +45,7 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		next := proto.Clone(old).(*donav1.ServicePolicy)
 		merge(next, req)
 		if next.Probe == "" && next.ProbeConfig != nil {
-			return refusal.Field("probe_config", "is set without a probe: set probe too") // taken away meanwhile
+			return refusal.Field("probe_config", "requires a probe") // taken away meanwhile
 		}
 		changed := changedParts(old, next)
 		if len(changed) == 0 {
@@ -64,16 +64,23 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		}); err != nil {
 			return err
 		}
+		if err := p.holdNewVariants(tx, req.Service); err != nil {
+			return err
+		}
 		if away != nil {
 			return away // after what would be refused whether or not the plugin is there
 		}
-		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: map[string]string{
+		detail := map[string]string{
 			"changed":         audit.Value(changed),
 			"allowed_regions": audit.Value(next.GetResidency().GetAllowedRegions()),
 			"rule_id":         next.GetResidency().GetRuleId(),
 			"strategy":        next.Strategy,
 			"probe":           next.Probe,
-		}})
+		}
+		if next.HoldNewVariants {
+			detail["hold_new_variants"] = "true"
+		}
+		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: detail})
 	})
 }
 
@@ -99,7 +106,7 @@ func (p *Plane) checkPlugins(ctx context.Context, req *donav1.SetServicePolicyRe
 	}
 	merge(next, req)
 	if ofProbe && next.Probe == "" {
-		return nil, refusal.Field("probe_config", "is set without a probe: set probe too")
+		return nil, refusal.Field("probe_config", "requires a probe")
 	}
 	var refused []error
 	if ofProbe {
@@ -121,18 +128,18 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
 		return err
 	}
-	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency {
-		return refusal.Field("residency", "is absent, and so is everything else: say what to change")
+	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil {
+		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
 	if req.ClearResidency && req.Residency != nil {
-		return refusal.Field("clear_residency", "is set together with residency: use one of them")
+		return refusal.Field("clear_residency", "cannot be combined with residency")
 	}
 	if r := req.Residency; r != nil {
 		if err := CheckRegions("residency.allowed_regions", r.AllowedRegions); err != nil {
 			return err
 		}
 		if len(r.AllowedRegions) == 0 {
-			return refusal.Field("residency.allowed_regions", "is empty, which allows every region: to say so use clear_residency")
+			return refusal.Field("residency.allowed_regions", "is empty: use clear_residency to allow every region")
 		}
 		if r.RuleId != "" {
 			if err := refusal.Check("residency.rule_id", limits.ID(r.RuleId)); err != nil {
@@ -146,7 +153,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 		}
 	}
 	if n := proto.Size(req.StrategyConfig); n > limits.PluginConfigLen {
-		return refusal.Field("strategy_config", "has %d bytes: allowed are at most %d", n, limits.PluginConfigLen)
+		return refusal.Field("strategy_config", "has %d bytes: the limit is %d", n, limits.PluginConfigLen)
 	}
 	if req.Probe != "" {
 		if err := refusal.Check("probe", limits.Name(req.Probe)); err != nil {
@@ -154,10 +161,10 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 		}
 	}
 	if n := proto.Size(req.ProbeConfig); n > limits.PluginConfigLen {
-		return refusal.Field("probe_config", "has %d bytes: allowed are at most %d", n, limits.PluginConfigLen)
+		return refusal.Field("probe_config", "has %d bytes: the limit is %d", n, limits.PluginConfigLen)
 	}
 	if req.Probe == noProbe && req.ProbeConfig != nil {
-		return refusal.Field("probe_config", "is set together with probe none: use one of them")
+		return refusal.Field("probe_config", "cannot be combined with probe none")
 	}
 	return nil
 }
@@ -165,20 +172,23 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 // CheckRegions checks a list of allowed regions.
 func CheckRegions(field string, regions []string) error {
 	if len(regions) > limits.RegionsPerRule {
-		return refusal.Field(field, "has %d regions: allowed are at most %d", len(regions), limits.RegionsPerRule)
+		return refusal.Field(field, "has %d regions: the limit is %d", len(regions), limits.RegionsPerRule)
 	}
 	for i, r := range regions {
 		if err := refusal.Check(fmt.Sprintf("%s[%d]", field, i), limits.Name(r)); err != nil {
 			return err
 		}
 		if slices.Contains(regions[:i], r) {
-			return refusal.Field(fmt.Sprintf("%s[%d]", field, i), "is %s a second time", limits.Quote(r))
+			return refusal.Field(fmt.Sprintf("%s[%d]", field, i), "%s is listed twice", limits.Quote(r))
 		}
 	}
 	return nil
 }
 
 func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
+	if req.HoldNewVariants != nil {
+		policy.HoldNewVariants = *req.HoldNewVariants
+	}
 	switch {
 	case req.ClearResidency:
 		policy.Residency = nil
@@ -220,6 +230,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if !proto.Equal(old.ProbeConfig, next.ProbeConfig) {
 		parts = append(parts, "probe_config")
+	}
+	if old.HoldNewVariants != next.HoldNewVariants {
+		parts = append(parts, "hold_new_variants")
 	}
 	slices.SortFunc(parts, strings.Compare)
 	return parts

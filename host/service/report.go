@@ -47,7 +47,7 @@ const (
 func NewReports(plane *Plane, counter CallCounter, wall func() time.Time, reg prometheus.Registerer) *Reports {
 	dropped := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "dona_report_items_dropped_total",
-		Help: "Items of reports that were not counted: time is more than 5 s ahead of this host or 5 min behind, other is all else.",
+		Help: "Report items dropped, by reason: time (timestamp over 5 s ahead of this host or 5 min behind) or other.",
 	}, []string{"reason"})
 	for _, reason := range []string{dropTime, dropOther} {
 		dropped.WithLabelValues(reason)
@@ -76,12 +76,12 @@ func (r Reporter) Name(id string) string {
 // CheckBatch says what is wrong with a batch as a whole. What is wrong with an
 // item only drops that item.
 func CheckBatch(b *donav1.StatsBatch) error {
-	if n := len(b.Calls) + len(b.Exposures) + len(b.Audits) + len(b.Applied); n > limits.StatsItems {
-		return refusal.Field("calls", "and the other lists have %d items: allowed are at most %d a batch", n, limits.StatsItems)
+	if n := len(b.Calls) + len(b.Exposures) + len(b.Audits) + len(b.Applied) + len(b.Abandoned) + len(b.Open); n > limits.StatsItems {
+		return refusal.Field("calls", "and the other lists have %d items: the limit is %d per batch", n, limits.StatsItems)
 	}
 	if b.Sequence == 0 {
-		if len(b.Exposures)+len(b.Audits)+len(b.Applied) > 0 {
-			return refusal.Field("sequence", "is 0: a batch that is not fenced may hold calls only")
+		if len(b.Exposures)+len(b.Audits)+len(b.Applied)+len(b.Open) > 0 {
+			return refusal.Field("sequence", "is 0: a batch without a sequence number may contain only calls")
 		}
 		if b.ReporterId == "" {
 			return nil
@@ -138,7 +138,8 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 
 // batchDigest is the SHA-256 of the batch without its sequence.
 func batchDigest(b *donav1.StatsBatch) (digest [sha256.Size]byte, err error) {
-	bare := &donav1.StatsBatch{Calls: b.Calls, Exposures: b.Exposures, Audits: b.Audits, ReporterId: b.ReporterId, Applied: b.Applied}
+	bare := &donav1.StatsBatch{Calls: b.Calls, Exposures: b.Exposures, Audits: b.Audits, ReporterId: b.ReporterId, Applied: b.Applied,
+		Abandoned: b.Abandoned, Open: b.Open}
 	bytes, err := proto.MarshalOptions{Deterministic: true}.Marshal(bare)
 	return sha256.Sum256(bytes), err
 }
@@ -160,6 +161,11 @@ func (t *taking) all(counter CallCounter, b *donav1.StatsBatch, gap uint64) erro
 	services := map[string]bool{}
 	if err := t.calls(counter, b.Calls, services); err != nil {
 		return err
+	}
+	if counter, ok := counter.(unfinishedCounter); ok {
+		if err := t.unfinished(counter, b); err != nil {
+			return err
+		}
 	}
 	if err := t.exposures(b.Exposures, services); err != nil {
 		return err
@@ -262,32 +268,13 @@ func (t *taking) current(unixMS int64) bool {
 }
 
 func (t *taking) calls(counter CallCounter, calls []*donav1.CallOutcome, services map[string]bool) error {
-	byService := map[string][]*donav1.CallOutcome{}
-	for _, c := range calls {
-		head, err := t.head(c.GetService())
-		if err != nil {
+	return perService(t, calls, t.callHolds, func(service string, calls []*donav1.CallOutcome) error {
+		services[service] = true
+		if err := counter.Report(t.tx, service, calls, t.wall); err != nil {
 			return err
 		}
-		if head == nil || !t.callHolds(head, c) {
-			t.dropped++
-			continue
-		}
-		byService[c.Service] = append(byService[c.Service], c)
-		services[c.Service] = true
-	}
-	for _, service := range slices.Sorted(maps.Keys(byService)) {
-		err := counter.Report(t.tx, service, byService[service], t.wall)
-		if err == nil {
-			err = t.endpointCalls(service, byService[service])
-		}
-		switch {
-		case errors.Is(err, store.ErrDamaged): // of this service, and the batch is of others, too
-			t.dropped += uint32(len(byService[service]))
-		case err != nil:
-			return err
-		}
-	}
-	return nil
+		return t.endpointCalls(service, calls)
+	})
 }
 
 func (t *taking) callHolds(head *statev1.ServiceHead, c *donav1.CallOutcome) bool {

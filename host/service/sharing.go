@@ -47,9 +47,9 @@ func checkShared(req *donav1.SetSharedServiceRequest) error {
 	consumers := req.GetConsumers()
 	switch n := len(consumers); {
 	case n == 0:
-		return refusal.Field("consumers", "is empty: allowed are names of services, or * for all; delete lets everyone watch again")
+		return refusal.Field("consumers", "is empty: list service names or * for all, or use delete to remove the restriction")
 	case n > limits.ConsumersPerService:
-		return refusal.Field("consumers", "has %d names: allowed are at most %d", n, limits.ConsumersPerService)
+		return refusal.Field("consumers", "has %d names: the limit is %d", n, limits.ConsumersPerService)
 	}
 	seen := make(map[string]bool, len(consumers))
 	for i, c := range consumers {
@@ -60,7 +60,7 @@ func checkShared(req *donav1.SetSharedServiceRequest) error {
 			}
 		}
 		if seen[c] {
-			return refusal.Field(at, "is %s a second time", limits.Quote(c))
+			return refusal.Field(at, "%s is listed twice", limits.Quote(c))
 		}
 		seen[c] = true
 	}
@@ -84,7 +84,7 @@ func (p *Plane) SetShared(ctx context.Context, actor string, req *donav1.SetShar
 		}
 		if req.GetDelete() {
 			if old == nil {
-				return refusal.New(refusal.NotFound, "service %s is not shared with anyone by name: there is nothing to delete", service)
+				return refusal.New(refusal.NotFound, "service %s has no sharing rule to delete", service)
 			}
 			if err := tx.Delete(sharedKey(service)); err != nil {
 				return err

@@ -543,10 +543,11 @@ func (x *EndpointState) GetFailed() bool {
 
 // svc/<service>/crashes: the most recent endpoint failures, oldest first.
 type Crashes struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Crashes       []*Crash               `protobuf:"bytes,1,rep,name=crashes,proto3" json:"crashes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Crashes         []*Crash               `protobuf:"bytes,1,rep,name=crashes,proto3" json:"crashes,omitempty"`
+	CanaryDrainedMs int64                  `protobuf:"varint,2,opt,name=canary_drained_ms,json=canaryDrainedMs,proto3" json:"canary_drained_ms,omitempty"` // store clock, when a canary endpoint last left gracefully
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Crashes) Reset() {
@@ -584,6 +585,13 @@ func (x *Crashes) GetCrashes() []*Crash {
 		return x.Crashes
 	}
 	return nil
+}
+
+func (x *Crashes) GetCanaryDrainedMs() int64 {
+	if x != nil {
+		return x.CanaryDrainedMs
+	}
+	return 0
 }
 
 type Crash struct {
@@ -1102,9 +1110,10 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06failed\x18\t \x01(\bR\x06failed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"4\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"`\n" +
 	"\aCrashes\x12)\n" +
-	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\"x\n" +
+	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\x12*\n" +
+	"\x11canary_drained_ms\x18\x02 \x01(\x03R\x0fcanaryDrainedMs\"x\n" +
 	"\x05Crash\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12\x18\n" +

@@ -1,0 +1,46 @@
+package rollout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// alarm describes what needs an operator's attention; empty if nothing does.
+func (s State) alarm() string {
+	switch {
+	case !s.Phase.Live():
+	case s.deferred != 0:
+		action := "rollback"
+		if s.deferred == Aborted {
+			action = "abort"
+		}
+		return fmt.Sprintf("%s of %s is deferred until %s can serve: restore %[3]s or roll out a fix", action, s.Plan.Canary, s.Plan.Stable)
+	case s.stalled >= s.Plan.deadline() && s.Phase != Paused:
+		return fmt.Sprintf("rollout of %s exceeded its progress deadline of %s", s.Plan.Canary, s.Plan.deadline())
+	}
+	return ""
+}
+
+// Alarms lists the deferred rollbacks and exceeded progress deadlines as of the
+// last tick, by service.
+func (c *Controller) Alarms() (lines []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, service := range slices.Sorted(maps.Keys(c.alarms)) {
+		lines = append(lines, "service "+service+": "+c.alarms[service])
+	}
+	return lines
+}
+
+func (c *Controller) setAlarms(alarms map[string]string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for service, alarm := range alarms {
+		if c.alarms[service] != alarm {
+			c.log.Warn("rollout needs attention", "service", service, "reason", alarm)
+		}
+	}
+	c.alarms = alarms
+	c.metrics.alarms.Set(float64(len(alarms)))
+}

@@ -1,0 +1,112 @@
+package rollout
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// fleetReader is the optional part of a Service. The host's service plane
+// implements it; without it, crashes, regions and flags are not considered.
+type fleetReader interface {
+	Crashes(tx store.ReadTx, service string) (*statev1.Crashes, error)
+	EligibleRegions(tx store.ReadTx, service, variant string) ([]string, error)
+	FlagsRoutingTo(tx store.ReadTx, service, variant string) ([]string, error)
+}
+
+// fleet is the availability of both variants. The zero value is healthy.
+type fleet struct {
+	stableDown   bool
+	lostRegions  []string // stable has left them since the start, and the canary serves them
+	crashes      uint32
+	disconnected int       // canary endpoints that may still turn out to have crashed
+	drained      time.Time // the canary's last graceful departure, unless it crashed later
+}
+
+// sameIncident is how close crashes must be to count once, as when a node fails.
+const sameIncident = time.Second
+
+func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollout, p Plan) (f fleet, err error) {
+	stable, err := c.o.Service.LegalEndpoints(tx, service, p.Stable)
+	f.stableDown = stable == 0
+	if err != nil || c.fleet == nil {
+		return f, err
+	}
+	stableRegions, err := c.fleet.EligibleRegions(tx, service, p.Stable)
+	if err != nil {
+		return f, err
+	}
+	canaryRegions, err := c.fleet.EligibleRegions(tx, service, p.Canary)
+	if err != nil {
+		return f, err
+	}
+	f.lostRegions = slices.DeleteFunc(canaryRegions, func(region string) bool {
+		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)
+	})
+	log, err := c.fleet.Crashes(tx, service)
+	since := r.GetStepStartedMs()
+	if started := r.GetStepsStartedMs(); len(started) > 0 {
+		since = started[0]
+	}
+	f.countCrashes(log, p, since, tx.Now(), goneBeats*c.o.Heartbeat)
+	return f, err
+}
+
+// countCrashes counts the canary's crashes since a time. A lost connection counts
+// once the same process has failed to return within grace.
+func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, sinceMS int64, now time.Time, grace time.Duration) {
+	f.drained = fromMS(log.GetCanaryDrainedMs())
+	var incident time.Time
+	for _, crash := range log.GetCrashes() {
+		if crash.GetVariant() != p.Canary || crash.GetAtMs() < sinceMS {
+			continue
+		}
+		at := fromMS(crash.GetAtMs())
+		if !at.Before(f.drained) {
+			f.drained = time.Time{}
+		}
+		shared := p.compares() && slices.ContainsFunc(log.GetCrashes(), func(other *statev1.Crash) bool {
+			return other.GetVariant() == p.Stable && fromMS(other.GetAtMs()).Sub(at).Abs() <= grace
+		})
+		switch {
+		case shared:
+		case now.Sub(at) < grace && (crash.GetInstanceId() != 0 || p.compares()):
+			f.disconnected++ // with comparison, stable may yet fail too
+		case at.Sub(incident) >= sameIncident:
+			f.crashes++
+			incident = at
+		}
+	}
+}
+
+// stableFailing reports whether stable is registered but fails every call while
+// the canary serves most of its own.
+func (t Traffic) stableFailing() bool {
+	for _, sample := range []Sample{t.Last10, t.Last60, t.Step} {
+		r := sample.rates(failures)
+		if r.stable.bad < r.stable.total {
+			return false
+		}
+		if r.stable.total >= minBaseline {
+			return r.canary.total > 0 && r.canary.value() <= 0.5
+		}
+	}
+	return false
+}
+
+// stableProblem explains why stable cannot take all traffic; empty if it can.
+func (e Evidence) stableProblem() string {
+	switch {
+	case e.fleet.stableDown:
+		return "has no eligible endpoint"
+	case e.Endpoints > 0 && e.Traffic.stableFailing():
+		return "fails every request"
+	case len(e.fleet.lostRegions) > 0:
+		return "has no endpoint in " + clip(strings.Join(e.fleet.lostRegions, ", "), maxDetail)
+	}
+	return ""
+}

@@ -1,0 +1,122 @@
+package service
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// servingVariants returns the variants of a snapshot that can receive a request.
+func servingVariants(c *donav1.ConfigSnapshot) map[string]bool {
+	serving := map[string]bool{}
+	allowed := c.GetResidency().GetAllowedRegions()
+	for _, e := range c.Endpoints {
+		if e.LbWeight > 0 && (len(allowed) == 0 || slices.Contains(allowed, e.Region)) {
+			serving[e.Variant] = true
+		}
+	}
+	for _, variant := range c.QuarantinedVariants {
+		delete(serving, variant)
+	}
+	return serving
+}
+
+// failOver gives all traffic to a standby variant while no variant with weight can
+// serve. It runs when the snapshot is built, so that every client, whatever its
+// version, receives the new weights together with the last endpoint's removal.
+func failOver(c *donav1.ConfigSnapshot) {
+	spare := func(w *donav1.VariantWeight) bool { return w.Weight == 0 && (w.Standby || w.BasisPoints > 0) }
+	if !slices.ContainsFunc(c.Weights, spare) {
+		return
+	}
+	serving := servingVariants(c)
+	target := slices.IndexFunc(c.Weights, func(w *donav1.VariantWeight) bool { return spare(w) && serving[w.Variant] })
+	if target < 0 || slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool { return w.Weight > 0 && serving[w.Variant] }) {
+		return
+	}
+	for _, w := range c.Weights {
+		w.Standby = spare(w)
+		w.Weight, w.BasisPoints = 0, 0
+	}
+	c.Weights[target].Weight = 100
+}
+
+// Warnings describes routing in the snapshot that is probably unintended.
+func (s *Snapshot) Warnings() (warnings []string) {
+	c := s.Config
+	serving := servingVariants(c)
+	if len(c.Weights) == 0 && len(serving) > 1 {
+		names := slices.Sorted(maps.Keys(serving))
+		warnings = append(warnings, fmt.Sprintf(
+			"%d variants (%s) receive traffic without analysis: start a rollout or set weights, and enable hold_new_variants in the policy",
+			len(names), strings.Join(names[:min(len(names), 8)], ", ")))
+	}
+	for _, w := range c.Weights {
+		switch {
+		case w.Weight > 0 && w.Standby:
+			warnings = append(warnings, fmt.Sprintf("traffic has failed over to %s because no variant with weight has an eligible endpoint", w.Variant))
+		case w.Weight > 0 && !serving[w.Variant]:
+			warnings = append(warnings, fmt.Sprintf("variant %s has weight but no eligible endpoint", w.Variant))
+		}
+	}
+	return warnings
+}
+
+// holdNewVariants implements the policy of that name: a service without weights is
+// pinned to the variant that serves, so that later ones start without traffic.
+func (p *Plane) holdNewVariants(tx store.Tx, service string) error {
+	var policy statev1.Policy
+	if _, err := loadDerived(tx, policyKey(service), &policy); err != nil || !policy.GetPolicy().GetHoldNewVariants() {
+		return err
+	}
+	w, _, err := p.Weights(tx, service)
+	if err != nil || len(w.Weights) > 0 {
+		return err
+	}
+	variants, err := p.Variants(tx, service)
+	if err != nil || len(variants) == 0 {
+		return err
+	}
+	if len(variants) > 1 {
+		return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: fmt.Sprintf(
+			"cannot be enabled while %d variants of %s serve without weights: set weights or start a rollout first", len(variants), service)}
+	}
+	return p.PutWeights(tx, service, []*donav1.VariantWeight{{Variant: variants[0], Weight: 100}}, "")
+}
+
+// EligibleRegions lists the regions in which a variant has an eligible endpoint.
+func (p *Plane) EligibleRegions(tx store.ReadTx, service, variant string) (regions []string, err error) {
+	policy, err := p.Policy(tx, service)
+	if err != nil {
+		return nil, err
+	}
+	var head statev1.ServiceHead
+	_, err = load(tx, headKey(service), &head)
+	allowed := policy.GetResidency().GetAllowedRegions()
+	for _, c := range head.Cells {
+		if c.Variant == variant && c.Live > 0 && c.Region != "" && (len(allowed) == 0 || slices.Contains(allowed, c.Region)) {
+			regions = append(regions, c.Region)
+		}
+	}
+	return regions, err
+}
+
+// FlagsRoutingTo lists the enabled flags that can select a variant.
+func (p *Plane) FlagsRoutingTo(tx store.ReadTx, service, variant string) (flags []string, err error) {
+	s := &Snapshot{Config: &donav1.ConfigSnapshot{}}
+	err = s.readFlags(tx, service, &Snapshot{})
+	for _, f := range s.Config.Flags {
+		targeted := slices.ContainsFunc(f.Targeting, func(t *donav1.TargetingRule) bool { return t.Variant == variant })
+		if !f.Disabled && (targeted || f.RolloutVariant == variant && f.RolloutPercent+f.RolloutFraction > 0) {
+			flags = append(flags, f.Flag)
+		}
+	}
+	return flags, err
+}
