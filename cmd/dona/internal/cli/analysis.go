@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -22,23 +20,27 @@ const maxInput = 1 << 20
 // queryFlags are the checks of a rollout as flags. Each says NAME=…, and NAME
 // ties them together; a query may hold any character, "=" and "," included.
 type queryFlags struct {
-	prometheus string
-	queries    []string
-	max        []string
-	min        []string
-	provider   []string
-	timeout    []string
-	file       string
+	prometheus            string
+	queries               []string
+	max                   []string
+	min                   []string
+	provider              []string
+	timeout               []string
+	delay, failures, skip []string
+	file                  string
 }
 
 func (q *queryFlags) add(fl *pflag.FlagSet) {
-	fl.StringVar(&q.prometheus, "prometheus", "", "base URL of the Prometheus-compatible API that answers the queries")
-	fl.StringArrayVar(&q.queries, "query", nil, "NAME=PROMQL, a further check; may be repeated")
-	fl.StringArrayVar(&q.max, "max", nil, "NAME=VALUE, breach when the query's result is above")
-	fl.StringArrayVar(&q.min, "min", nil, "NAME=VALUE, breach when the query's result is below")
-	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, the analysis plugin that measures it (default prometheus); a check by itself when no --query has the name")
-	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, how long one measurement may take (default 3s)")
-	fl.StringVar(&q.file, "analysis-file", "", "JSON file with further checks, - for stdin")
+	fl.StringVar(&q.prometheus, "prometheus", "", "base URL of the Prometheus-compatible API for --query")
+	fl.StringArrayVar(&q.queries, "query", nil, "NAME=PROMQL, an additional check; repeatable")
+	fl.StringArrayVar(&q.max, "max", nil, "NAME=VALUE, upper bound of the query's result")
+	fl.StringArrayVar(&q.min, "min", nil, "NAME=VALUE, lower bound of the query's result")
+	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, analysis plugin of the check (default prometheus); adds a check if no --query has that name")
+	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s)")
+	fl.StringArrayVar(&q.delay, "initial-delay", nil, "NAME=DURATION, wait this long before the query's first measurement")
+	fl.StringArrayVar(&q.failures, "failure-limit", nil, "NAME=COUNT, breaching measurements tolerated per step (default 0)")
+	fl.StringArrayVar(&q.skip, "skip-steps", nil, "NAME=COUNT, leading steps in which the query does not apply")
+	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")
 }
 
 func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
@@ -51,7 +53,7 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 			return nil, err
 		}
 		if byName[name] != nil {
-			return nil, usage("--query names %s twice: allowed is one query of a name", limits.Quote(name))
+			return nil, usage("--query names %s twice: query names must be unique", limits.Quote(name))
 		}
 		byName[name] = &donav1.AnalysisQuery{Name: name, Query: query, PrometheusUrl: q.prometheus}
 		out = append(out, byName[name])
@@ -75,7 +77,7 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 			case err != nil:
 				return err
 			case byName[name] == nil:
-				return usage("%s is for %s, which no --query and no --provider names", flag, limits.Quote(name))
+				return usage("%s refers to %s, which no --query or --provider defines", flag, limits.Quote(name))
 			case given[name]:
 				return usage("%s is given twice for %s", flag, limits.Quote(name))
 			}
@@ -101,10 +103,22 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 			query.Provider = value
 			return limits.Name(value)
 		}),
+		each("--initial-delay", q.delay, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.InitialDelaySeconds, err = parseSeconds(value)
+			return err
+		}),
+		each("--failure-limit", q.failures, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.FailureLimit, err = parseCount(value)
+			return err
+		}),
+		each("--skip-steps", q.skip, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.SkipSteps, err = parseCount(value)
+			return err
+		}),
 		each("--query-timeout", q.timeout, func(query *donav1.AnalysisQuery, value string) error {
 			d, err := time.ParseDuration(value)
 			if err != nil || d < time.Millisecond || d > limits.QueryTimeoutMS*time.Millisecond {
-				return fmt.Errorf("is %s: allowed are 1ms to %s", limits.Quote(value), limits.QueryTimeoutMS*time.Millisecond)
+				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.QueryTimeoutMS*time.Millisecond)
 			}
 			query.TimeoutMs = uint32(d / time.Millisecond)
 			return nil
@@ -118,14 +132,14 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 	for _, query := range out {
 		query.NoMaxValue = !hasMax[query.GetName()]
 		if query.NoMaxValue && !query.GetHasMinValue() && query.GetProvider() == "" {
-			return nil, usage("--query %s has no bound: say --max %s=VALUE or --min %s=VALUE", limits.Quote(query.GetName()), query.GetName(), query.GetName())
+			return nil, usage("--query %s has no bound: add --max %s=VALUE or --min %s=VALUE", limits.Quote(query.GetName()), query.GetName(), query.GetName())
 		}
 		if query.GetPrometheusUrl() == "" && query.GetProvider() == "" {
-			return nil, usage("--query wants --prometheus URL, the API that answers it")
+			return nil, usage("--query requires --prometheus URL")
 		}
 	}
 	if q.prometheus != "" && len(out) == 0 {
-		return nil, usage("--prometheus is for --query, and none is given")
+		return nil, usage("--prometheus requires at least one --query")
 	}
 	fromFile, err := q.read(a)
 	return append(out, fromFile...), err
@@ -135,7 +149,7 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 func assignment(flag, text string) (name, value string, err error) {
 	name, value, ok := strings.Cut(text, "=")
 	if !ok || value == "" {
-		return "", "", usage("%s is %s: allowed is NAME=VALUE", flag, limits.Quote(text))
+		return "", "", usage("%s must be NAME=VALUE, got %s", flag, limits.Quote(text))
 	}
 	if err := limits.Name(name); err != nil {
 		return "", "", usage("%s: the name %v", flag, err)
@@ -146,31 +160,9 @@ func assignment(flag, text string) (name, value string, err error) {
 func number(text string) (float64, error) {
 	v, err := strconv.ParseFloat(text, 64)
 	if err != nil || v != v || v-v != 0 {
-		return 0, fmt.Errorf("is %s: allowed is a finite number", limits.Quote(text))
+		return 0, fmt.Errorf("must be a finite number, got %s", limits.Quote(text))
 	}
 	return v, nil
-}
-
-// read takes the checks of --analysis-file.
-func (q *queryFlags) read(a *app) ([]*donav1.AnalysisQuery, error) {
-	if q.file == "" {
-		return nil, nil
-	}
-	raw, err := a.readInput(q.file)
-	if err != nil {
-		return nil, configuration("--analysis-file: %v", err)
-	}
-	if raw = bytes.TrimSpace(raw); len(raw) > 0 && raw[0] == '[' {
-		raw = append(append([]byte(`{"analysis":`), raw...), '}')
-	}
-	var holder donav1.StartRolloutRequest
-	if err := protojson.Unmarshal(raw, &holder); err != nil {
-		return nil, configuration("--analysis-file %s: %s: allowed is a JSON array of dona.v1.AnalysisQuery, or an object with it under \"analysis\"", q.file, oneLine(err))
-	}
-	if len(holder.GetAnalysis()) == 0 {
-		return nil, configuration("--analysis-file %s holds no check under \"analysis\"", q.file)
-	}
-	return holder.GetAnalysis(), nil
 }
 
 // readInput reads a file, or stdin for "-", up to maxInput.
@@ -189,7 +181,7 @@ func (a *app) readInput(name string) ([]byte, error) {
 		return nil, err
 	}
 	if len(raw) > maxInput {
-		return nil, fmt.Errorf("%s is too long: allowed are %d bytes", name, maxInput)
+		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, maxInput)
 	}
 	return raw, nil
 }

@@ -38,13 +38,13 @@ func (a *app) deployStartCommand() *cobra.Command {
 	var f deployFlags
 	cmd := &cobra.Command{
 		Use:   "start SERVICE --release NUMBER --strategy STRATEGY",
-		Short: "Bring a release to where requests are",
-		Long: `Bring a release to where requests are. It waits until the release's variant has
-an endpoint in each --region, and then moves the traffic:
+		Short: "Deploy a release",
+		Long: `Deploy a release. The deployment waits until the release's variant has an endpoint
+in each --region, then shifts traffic:
 
-  recreate    all of it at once
-  blue-green  all of it at once; the variant that had it stays ready at 0
-  canary      by a rollout, with the flags of "dona rollout start"
+  recreate    all traffic immediately
+  blue-green  all traffic immediately; the previous variant stays at weight 0
+  canary      in steps, with the flags of "dona rollout start"
 
   dona deploy start checkout --release 7 --strategy canary --stable v1 \
     --region eu-west --steps 5,25,100 --step 30s --watch`,
@@ -58,12 +58,12 @@ an endpoint in each --region, and then moves the traffic:
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.release, "release", "", "number of the release, or its id")
+	fl.StringVar(&f.release, "release", "", "release number or ID")
 	fl.StringVar(&f.strategy, "strategy", "", "recreate, blue-green or canary")
-	fl.StringVar(&f.environment, "environment", "", "a name for people and reports")
-	fl.StringSliceVar(&f.regions, "region", nil, "each needs an endpoint before traffic moves; may be repeated")
+	fl.StringVar(&f.environment, "environment", "", "environment name shown in status and reports")
+	fl.StringSliceVar(&f.regions, "region", nil, "region that needs an endpoint before traffic moves; repeatable")
 	fl.DurationVar(&f.ready, "ready-timeout", 10*time.Minute, "how long to wait for the endpoints, in whole seconds")
-	fl.BoolVarP(&f.watch, "watch", "w", false, "follow it to its end, as deploy watch does")
+	fl.BoolVarP(&f.watch, "watch", "w", false, "watch the deployment until it finishes")
 	f.rollout.add(fl)
 	return cmd
 }
@@ -72,18 +72,18 @@ func (f *deployFlags) request(a *app, service string, flags *pflag.FlagSet) (*do
 	request := &donav1.StartDeploymentRequest{ReleaseId: f.release, Environment: f.environment, Regions: f.regions}
 	if !strings.Contains(f.release, "/") { // a number of this service's
 		if n, err := strconv.ParseUint(f.release, 10, 64); err != nil || n == 0 {
-			return nil, usage("--release is %s: allowed is the number of a release; dona release list %s shows them", limits.Quote(f.release), service)
+			return nil, usage("--release must be a release number, got %s; see dona release list %s", limits.Quote(f.release), service)
 		}
 		request.ReleaseId = service + "/" + f.release
 	} else if !strings.HasPrefix(f.release, service+"/") {
-		return nil, usage("--release is %s, of another service than %s", limits.Quote(f.release), service)
+		return nil, usage("--release %s does not belong to service %s", limits.Quote(f.release), service)
 	}
 	var known bool
 	if request.Strategy, known = strategies[f.strategy]; !known {
-		return nil, usage("--strategy is %s: allowed are %s", limits.Quote(f.strategy), strings.Join(slices.Sorted(maps.Keys(strategies)), ", "))
+		return nil, usage("--strategy is %s: must be one of %s", limits.Quote(f.strategy), strings.Join(slices.Sorted(maps.Keys(strategies)), ", "))
 	}
 	if f.ready < time.Second || f.ready%time.Second != 0 {
-		return nil, usage("--ready-timeout is %s: allowed are whole seconds from 1s", f.ready)
+		return nil, usage("--ready-timeout must be a whole number of seconds, at least 1s, got %s", f.ready)
 	}
 	request.ReadyTimeoutSeconds = uint32(min(f.ready/time.Second, 1<<31))
 	if err := checkRegions(f.regions); err != nil {
@@ -97,7 +97,7 @@ func (f *deployFlags) request(a *app, service string, flags *pflag.FlagSet) (*do
 	var wrong error
 	flags.Visit(func(flag *pflag.Flag) {
 		if f.rollout.has(flag.Name) {
-			wrong = usage("--%s is for --strategy canary alone", flag.Name)
+			wrong = usage("--%s requires --strategy canary", flag.Name)
 		}
 	})
 	return request, wrong
@@ -124,7 +124,7 @@ func (a *app) startDeployment(c *connection, service string, request *donav1.Sta
 func (a *app) deployStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status SERVICE",
-		Short: "Show a service's deployments, the newest first",
+		Short: "List a service's deployments, newest first",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -148,13 +148,13 @@ func (a *app) deployWatchCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
 		Use:   "watch SERVICE",
-		Short: "Follow the newest deployment to its end; exit 0 when it SUCCEEDED, 1 otherwise",
+		Short: "Watch the latest deployment until it finishes; exit 0 if it SUCCEEDED, 1 otherwise",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error { return a.watchDeployment(c, args[0], id) })
 		},
 	}
-	cmd.Flags().StringVar(&id, "id", "", "follow this one instead of the newest")
+	cmd.Flags().StringVar(&id, "id", "", "ID of the deployment to watch (default the latest)")
 	return cmd
 }
 

@@ -20,10 +20,9 @@ func (a *app) explainCommand() *cobra.Command {
 	var f explainFlags
 	cmd := &cobra.Command{
 		Use:   "explain SERVICE",
-		Short: "Show how a request would be decided, stage by stage",
-		Long: `Show how a request would be decided, stage by stage. The decision is made here,
-by the code of the SDK, on the snapshot that the host gives out now; nothing is
-counted or reported.
+		Short: "Show how a request would be routed, stage by stage",
+		Long: `Show how a request would be routed, stage by stage. The command runs the SDK's
+routing code locally on the current snapshot. Nothing is counted or reported.
 
   dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west`,
 		Args: positional("SERVICE"),
@@ -36,9 +35,9 @@ counted or reported.
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.unit, "unit", "", "whom the request is for: a user, a session, a tenant")
-	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE of a text, or NAME:TYPE=VALUE with int, float or bool; may be repeated")
-	fl.StringSliceVar(&f.regions, "region", nil, "the only regions that may serve this request; may be repeated")
+	fl.StringVar(&f.unit, "unit", "", "targeting key of the request, such as a user, session or tenant ID")
+	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float or bool; repeatable")
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
 	return cmd
 }
 
@@ -58,7 +57,7 @@ func parseAttribute(text string) (decide.Attribute, error) {
 	key, value, ok := strings.Cut(text, "=")
 	name, kind, _ := strings.Cut(key, ":")
 	if !ok || name == "" {
-		return decide.Attribute{}, usage("--attr is %s: allowed is NAME=VALUE or NAME:TYPE=VALUE", limits.Quote(text))
+		return decide.Attribute{}, usage("--attr must be NAME=VALUE or NAME:TYPE=VALUE, got %s", limits.Quote(text))
 	}
 	var err error
 	switch kind {
@@ -80,9 +79,9 @@ func parseAttribute(text string) (decide.Attribute, error) {
 			return decide.Bool(name, b), nil
 		}
 	default:
-		return decide.Attribute{}, usage("--attr %s has type %s: allowed are text, int, float, bool", limits.Quote(name), limits.Quote(kind))
+		return decide.Attribute{}, usage("--attr %s has type %s: must be text, int, float or bool", limits.Quote(name), limits.Quote(kind))
 	}
-	return decide.Attribute{}, usage("--attr %s is %s: allowed is a value of type %s", limits.Quote(name), limits.Quote(value), kind)
+	return decide.Attribute{}, usage("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(value), kind)
 }
 
 func (a *app) explain(c *connection, service string, request decide.Request) error {
@@ -92,7 +91,7 @@ func (a *app) explain(c *connection, service string, request decide.Request) err
 	}
 	trace, err := decide.Explain(reply.GetConfig(), request)
 	if err != nil {
-		return failed("SNAPSHOT", "explain %s: a client would refuse this snapshot: %v", service, err)
+		return failed("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
 	}
 	if a.json {
 		return a.object(traceJSON(trace))

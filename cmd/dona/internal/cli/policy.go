@@ -13,14 +13,14 @@ import (
 )
 
 func (a *app) policyCommand() *cobra.Command {
-	return group("policy", "Set and show where a service may run, how it is balanced and checked",
+	return group("policy", "Manage a service's data residency, load balancing and health checks",
 		a.policySetCommand(), a.policyGetCommand())
 }
 
 type policyFlags struct {
 	regions                  []string
 	rule                     string
-	clear                    bool
+	clear, hold, holdSet     bool
 	strategy, strategyConfig string
 	probe, probeConfig       string
 }
@@ -29,17 +29,19 @@ func (a *app) policySetCommand() *cobra.Command {
 	var f policyFlags
 	cmd := &cobra.Command{
 		Use:   "set SERVICE",
-		Short: "Change what is named of a service's policy; the rest stays",
-		Long: `Change what is named of a service's policy; the rest stays.
+		Short: "Update a service's policy; omitted settings are unchanged",
+		Long: `Update a service's policy. Omitted settings are unchanged.
 
   dona policy set checkout --region eu-west,eu-central --rule-id gdpr-1
   dona policy set checkout --strategy round-robin
   dona policy set checkout --strategy consistent-hash --strategy-config '{"max_load_percent": 150}'
   dona policy set checkout --probe http --probe-config '{"path": "/healthz"}'
   dona policy set checkout --probe none
+  dona policy set checkout --hold-new-variants
   dona policy set checkout --clear-residency`,
 		Args: positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			f.holdSet = cmd.Flags().Changed("hold-new-variants")
 			request, err := f.request(a, args[0])
 			if err != nil {
 				return err
@@ -53,13 +55,14 @@ func (a *app) policySetCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringSliceVar(&f.regions, "region", nil, "the regions that may serve; may be repeated")
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable")
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log")
-	fl.BoolVar(&f.clear, "clear-residency", false, "let every region serve")
+	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
+	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
 	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
-	fl.StringVar(&f.strategyConfig, "strategy-config", "", "its configuration: JSON, or @FILE")
+	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
 	fl.StringVar(&f.probe, "probe", "", "probe plugin for the endpoints, or none")
-	fl.StringVar(&f.probeConfig, "probe-config", "", "its configuration: JSON, or @FILE")
+	fl.StringVar(&f.probeConfig, "probe-config", "", "plugin configuration: JSON or @FILE")
 	return cmd
 }
 
@@ -77,14 +80,17 @@ func (f *policyFlags) request(a *app, service string) (*donav1.SetServicePolicyR
 	request := &donav1.SetServicePolicyRequest{
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 	}
+	if f.holdSet {
+		request.HoldNewVariants = &f.hold
+	}
 	switch {
 	case f.clear && len(f.regions) > 0:
-		return nil, usage("--clear-residency and --region contradict each other: allowed is one of them")
-	case len(f.regions) == 0 && !f.clear && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
-		return nil, usage("dona policy set says nothing to change; see dona policy set --help")
+		return nil, usage("--clear-residency cannot be combined with --region")
+	case len(f.regions) == 0 && !f.clear && !f.holdSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+		return nil, usage("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {
-		return nil, usage("--rule-id is for --region, and none is given")
+		return nil, usage("--rule-id requires --region")
 	}
 	if err := checkRegions(f.regions); err != nil {
 		return nil, err
@@ -123,7 +129,7 @@ func (a *app) readConfig(flag, text string) (*structpb.Struct, error) {
 	}
 	var config structpb.Struct
 	if err := protojson.Unmarshal(bytes.TrimSpace(raw), &config); err != nil {
-		return nil, wrong("%s: %s: allowed is a JSON object", flag, oneLine(err))
+		return nil, wrong("%s: %s: expected a JSON object", flag, oneLine(err))
 	}
 	return &config, nil
 }

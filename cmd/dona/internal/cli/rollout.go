@@ -12,19 +12,21 @@ import (
 )
 
 func (a *app) rolloutCommand() *cobra.Command {
-	return group("rollout", "Start, watch and steer canary rollouts",
+	return group("rollout", "Start, watch and control canary rollouts",
 		a.rolloutStartCommand(), a.rolloutStatusCommand(), a.rolloutWatchCommand(),
-		a.control("pause", "Freeze a rollout: weights and dwell stay, a breach still rolls back", donav1.ControlRolloutRequest_ACTION_PAUSE),
-		a.control("resume", "Go on where a paused rollout was", donav1.ControlRolloutRequest_ACTION_RESUME),
+		a.control("pause", "Pause a rollout at its current weights; a breach still rolls it back", donav1.ControlRolloutRequest_ACTION_PAUSE),
+		a.control("resume", "Resume a paused rollout", donav1.ControlRolloutRequest_ACTION_RESUME),
+		a.control("approve", "Approve the step that is awaiting approval", donav1.ControlRolloutRequest_ACTION_APPROVE),
 		a.promoteCommand(),
-		a.control("abort", "End a rollout and send everything to the stable variant", donav1.ControlRolloutRequest_ACTION_ABORT),
-		a.liftCommand())
+		a.control("abort", "Stop a rollout and return the weights to stable; flags can still route to the canary", donav1.ControlRolloutRequest_ACTION_ABORT),
+		a.control("rollback", "Return all traffic to stable and quarantine the canary, also after promotion", donav1.ControlRolloutRequest_ACTION_ROLLBACK),
+		a.liftCommand(), a.weightsCommand())
 }
 
 func (a *app) rolloutStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status SERVICE",
-		Short: "Show a service's newest rollout",
+		Short: "Show a service's latest rollout",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error { return a.showRollout(c, args[0]) })
@@ -50,7 +52,7 @@ func noRollout(service string) error {
 func (a *app) rolloutWatchCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "watch SERVICE",
-		Short: "Follow a rollout to its end; exit 0 when it is PROMOTED, 1 otherwise",
+		Short: "Watch a rollout until it finishes; exit 0 if it is PROMOTED, 1 otherwise",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error { return a.watchRollout(c, args[0], 0) })
@@ -124,7 +126,7 @@ func (a *app) control(verb, short string, action donav1.ControlRolloutRequest_Ac
 }
 
 func reasonFlag(cmd *cobra.Command, reason *string) {
-	cmd.Flags().StringVar(reason, "reason", "", "why; kept in the audit log")
+	cmd.Flags().StringVar(reason, "reason", "", "reason to record in the audit log")
 }
 
 func (a *app) promoteCommand() *cobra.Command {
@@ -132,7 +134,7 @@ func (a *app) promoteCommand() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "promote SERVICE",
-		Short: "Move a rollout to its next step now; with --all to its end, marked unverified",
+		Short: "Advance a rollout to its next step now, or finish it with --all",
 		Args:  positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			action := donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP
@@ -142,7 +144,7 @@ func (a *app) promoteCommand() *cobra.Command {
 			return a.steer(cmd, "promote", &donav1.ControlRolloutRequest{Service: args[0], Action: action, Reason: reason})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "promote to the end at once, without the evidence of the steps left out")
+	cmd.Flags().BoolVar(&all, "all", false, "skip the remaining steps and their checks; the promotion is marked unverified")
 	reasonFlag(cmd, &reason)
 	return cmd
 }

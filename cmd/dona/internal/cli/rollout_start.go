@@ -2,12 +2,13 @@ package cli
 
 import (
 	"fmt"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
@@ -19,7 +20,7 @@ type startFlags struct {
 	canary, stable   string
 	steps            string
 	step             time.Duration
-	maxError         uint32
+	gates            gateFlags
 	minRequests      uint32
 	queries          queryFlags
 	supersede, retry bool
@@ -31,20 +32,25 @@ func (a *app) rolloutStartCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "start SERVICE --canary VARIANT --stable VARIANT",
 		Short: "Start a canary rollout",
-		Long: `Start a canary rollout: the canary gets the share of each step in turn, and goes
-on when the step's time is served and every check passed. One breach rolls it
-back; what cannot be measured holds it where it is.
+		Long: `Start a canary rollout. The canary receives each step's share of the traffic in
+turn, and advances when the step duration has elapsed and every check passes.
+A breach rolls it back. Missing data holds it at the current step.
 
-The built-in gate compares the canary's error rate with --max-error once it has
---min-requests. Further checks are asked of an analysis plugin, one --query each:
+The error gate evaluates the calls that clients report. --gate sequential is
+recommended: it rarely mistakes noise for a bad canary.
+
+  dona rollout start checkout --canary v2 --stable v1 --gate sequential \
+    --steps 0:approve,0.5:2m,25,100 --max-error 1 --max-latency 300ms --reshuffle
+
+Add checks from an analysis plugin with --query:
 
   dona rollout start checkout --canary v2 --stable v1 --steps 5,25,100 --step 30s \
     --prometheus http://127.0.0.1:9090 \
     --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="v2"}[1m])))' \
     --max p99=0.5
 
-For everything a check can say there is --analysis-file: a JSON array of
-dona.v1.AnalysisQuery, or an object with it under "analysis".`,
+--analysis-file accepts every setting of a check: a JSON array of
+dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
 		Args: positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0])
@@ -57,18 +63,18 @@ dona.v1.AnalysisQuery, or an object with it under "analysis".`,
 	fl := cmd.Flags()
 	fl.StringVar(&f.canary, "canary", "", "the variant to introduce")
 	f.add(fl)
-	fl.BoolVarP(&f.watch, "watch", "w", false, "follow it to its end, as rollout watch does")
+	fl.BoolVarP(&f.watch, "watch", "w", false, "watch the rollout until it finishes")
 	return cmd
 }
 
 // add gives a command the flags of a rollout, without those of its canary.
 func (f *startFlags) add(fl *pflag.FlagSet) {
-	fl.StringVar(&f.stable, "stable", "", "the variant that serves now")
-	fl.StringVar(&f.steps, "steps", "5,25,50,100", "percents of the steps, rising, the last is 100")
-	fl.DurationVar(&f.step, "step", 30*time.Second, "how long each step lasts, in whole seconds")
-	fl.Uint32Var(&f.maxError, "max-error", 5, "roll back above this share of errors, in percent")
-	fl.Uint32Var(&f.minRequests, "min-requests", 20, "judge no step on fewer requests")
-	fl.BoolVar(&f.supersede, "supersede", false, "replace a rollout of this service that is under way")
+	fl.StringVar(&f.stable, "stable", "", "the variant that currently serves")
+	fl.StringVar(&f.steps, "steps", "5,25,50,100", "increasing canary percentages that end at 100, each as PERCENT[:DURATION][:approve]")
+	fl.DurationVar(&f.step, "step", 30*time.Second, "default step duration, in whole seconds")
+	f.gates.add(fl)
+	fl.Uint32Var(&f.minRequests, "min-requests", 20, "canary requests required in each step")
+	fl.BoolVar(&f.supersede, "supersede", false, "replace the rollout in progress")
 	fl.BoolVar(&f.retry, "retry", false, "allow a canary that was rolled back before; lifts its quarantine")
 	f.queries.add(fl)
 }
@@ -94,28 +100,61 @@ func (f *startFlags) plan(a *app) (*donav1.StartRolloutRequest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.step < time.Second || f.step%time.Second != 0 {
-		return nil, usage("--step is %s: allowed are whole seconds from 1s", f.step)
+	request := &donav1.StartRolloutRequest{
+		StableVariant: f.stable, Schedule: steps, MinRequests: f.minRequests, Supersede: f.supersede, Retry: f.retry,
 	}
-	analysis, err := f.queries.parse(a)
-	if err != nil {
+	if request.StepSeconds, err = wholeUnits(f.step, time.Second); err != nil {
+		return nil, usage("--step %v", err)
+	}
+	if request.Analysis, err = f.queries.parse(a); err != nil {
 		return nil, err
 	}
-	return &donav1.StartRolloutRequest{
-		StableVariant: f.stable, Steps: steps, StepSeconds: uint32(min(f.step/time.Second, 1<<31)),
-		MaxErrorPercent: f.maxError, MinRequests: f.minRequests, Analysis: analysis,
-		Supersede: f.supersede, Retry: f.retry,
-	}, nil
+	if err := f.gates.apply(request); err != nil {
+		return nil, err
+	}
+	return withPlainSteps(request), nil
 }
 
-func parseSteps(text string) ([]uint32, error) {
-	var steps []uint32
-	for _, part := range strings.Split(text, ",") {
-		n, err := strconv.ParseUint(strings.TrimSpace(part), 10, 32)
-		if err != nil {
-			return nil, usage("--steps has %s: allowed are percents from 1 to 100, separated by commas", limits.Quote(part))
+// withPlainSteps replaces the schedule with steps if the request uses only what
+// every host version supports. Otherwise it keeps the schedule, which an older host
+// rejects instead of silently ignoring the settings that it does not know.
+func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
+	plain := &donav1.StartRolloutRequest{
+		StableVariant: r.StableVariant, Schedule: r.Schedule, StepSeconds: r.StepSeconds, MaxErrorPercent: r.MaxErrorPercent,
+		MinRequests: r.MinRequests, Analysis: r.Analysis, Supersede: r.Supersede, Retry: r.Retry,
+	}
+	tolerant := func(q *donav1.AnalysisQuery) bool { return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps != 0 }
+	if !proto.Equal(plain, r) || slices.ContainsFunc(r.Analysis, tolerant) {
+		return r
+	}
+	for _, step := range r.Schedule {
+		if step.BasisPoints == 0 || step.BasisPoints%100 != 0 || step.Seconds != 0 || step.Approval {
+			return r
 		}
-		steps = append(steps, uint32(n))
+		plain.Steps = append(plain.Steps, step.BasisPoints/100)
+	}
+	plain.Schedule = nil
+	return plain
+}
+
+// parseSteps reads a comma-separated list of PERCENT[:DURATION][:approve].
+func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
+	for part := range strings.SplitSeq(text, ",") {
+		fields := strings.Split(strings.TrimSpace(part), ":")
+		step := &donav1.RolloutStep{}
+		if step.BasisPoints, err = parseShare(fields[0]); err != nil {
+			return nil, usage("--steps: each step %v", err)
+		}
+		for _, option := range fields[1:] {
+			if option == "approve" {
+				step.Approval = true
+			} else if step.Seconds != 0 {
+				return nil, usage("--steps has %s: expected PERCENT[:DURATION][:approve]", limits.Quote(part))
+			} else if step.Seconds, err = parseSeconds(option); err != nil {
+				return nil, usage("--steps has %s: expected PERCENT[:DURATION][:approve], and the duration %v", limits.Quote(part), err)
+			}
+		}
+		steps = append(steps, step)
 	}
 	return steps, nil
 }

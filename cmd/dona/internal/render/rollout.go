@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -88,17 +89,24 @@ func (s Style) Block(r Rollout) []string {
 		if i == 0 {
 			label = "  weights  "
 		}
-		out = append(out, fmt.Sprintf("%s%s %-12s %3d %%", label, bar(w.GetWeight()), Clean(w.GetVariant()), w.GetWeight()))
+		out = append(out, fmt.Sprintf("%s%s %-12s %3g %%", label, bar(w.GetWeight()), Clean(w.GetVariant()), float64(cmp.Or(w.GetBasisPoints(), 100*w.GetWeight()))/100))
 	}
 	if !Ended(st.GetState()) && begun(st) {
-		out = append(out, "  dwell    "+dwell(st, r.StepDwell))
+		out = append(out, "  elapsed  "+dwell(st, r.StepDwell))
 	}
 	out = append(out, s.checks(st)...)
 	if missing := missingNow(st); len(missing) > 0 && !Ended(st.GetState()) {
 		out = append(out, "  missing  "+s.Warn(strings.Join(missing, "; ")))
 	}
+	if st.GetCanaryAbandoned()+st.GetCanaryWaiting()+st.GetCanaryStreams()+uint64(st.GetCanaryCrashes()) > 0 {
+		out = append(out, fmt.Sprintf("  canary   %d abandoned, %d waiting, %d open streams, %d crashes",
+			st.GetCanaryAbandoned(), st.GetCanaryWaiting(), st.GetCanaryStreams(), st.GetCanaryCrashes()))
+	}
+	if notice := attention(st); notice != "" {
+		out = append(out, "  warning  "+s.Warn(notice))
+	}
 	if len(r.Quarantined) > 0 {
-		out = append(out, "  quarantined  "+s.Bad(list(r.Quarantined, ""))+s.Dim("  (no request goes there until it is lifted)"))
+		out = append(out, "  quarantined  "+s.Bad(list(r.Quarantined, ""))+s.Dim("  (receives no requests until the quarantine is lifted)"))
 	}
 	// In a step the reason repeats the checks and the dwell; it is left out where
 	// both are shown in full.
@@ -106,6 +114,31 @@ func (s Style) Block(r Rollout) []string {
 		out = append(out, "  reason   "+Clean(st.GetReason()))
 	}
 	return out
+}
+
+// attention describes what the operator has to act on; empty if nothing.
+func attention(st *donav1.RolloutStatus) string {
+	switch {
+	case st.GetAwaitingApproval():
+		return "continue with: dona rollout approve " + Clean(st.GetService())
+	case len(st.GetCanaryFlags()) > 0:
+		return fmt.Sprintf("flags still route to %s: %s; end all exposure with: dona rollout rollback %s",
+			Clean(st.GetCanaryVariant()), list(st.GetCanaryFlags(), ""), Clean(st.GetService()))
+	}
+	return Clean(st.GetAlarm())
+}
+
+// scheduled returns step i of the schedule; nil if the rollout has plain steps.
+func scheduled(st *donav1.RolloutStatus, i int) *donav1.RolloutStep {
+	if i < len(st.GetSchedule()) {
+		return st.GetSchedule()[i]
+	}
+	return nil
+}
+
+// stepPercent is the exact share of step i, of which whole is the rounded one.
+func stepPercent(st *donav1.RolloutStatus, i int, whole uint32) float64 {
+	return float64(cmp.Or(scheduled(st, i).GetBasisPoints(), 100*whole)) / 100
 }
 
 // begun reports whether the first step has begun: until then, and after an end
@@ -142,7 +175,7 @@ func (s Style) step(st *donav1.RolloutStatus, i int, percent uint32) string {
 	default:
 		mark, code = ">", stateColor(st.GetState())
 	}
-	return s.paint(code, fmt.Sprintf("[%s] %d %%", mark, percent))
+	return s.paint(code, fmt.Sprintf("[%s] %g %%", mark, stepPercent(st, i, percent)))
 }
 
 func bar(percent uint32) string {
@@ -155,8 +188,9 @@ func bar(percent uint32) string {
 
 func dwell(st *donav1.RolloutStatus, step time.Duration) string {
 	served := time.Duration(st.GetDwellMs()) * time.Millisecond
+	step = cmp.Or(time.Duration(scheduled(st, int(st.GetStepIndex())).GetSeconds())*time.Second, step)
 	if step <= 0 {
-		return Seconds(served) + " served"
+		return Seconds(served)
 	}
 	served = min(served, step)
 	return fmt.Sprintf("%s of %s, %s left", Seconds(served), Seconds(step), Seconds(step-served))
@@ -207,12 +241,15 @@ func Line(r Rollout) string {
 	if st.GetReason() != "" && !explained(st) {
 		fmt.Fprintf(&b, "; %s", Clean(st.GetReason()))
 	}
+	if notice := attention(st); notice != "" {
+		fmt.Fprintf(&b, "; %s", notice)
+	}
 	return b.String()
 }
 
 // explained reports whether the checks alone say why a rollout is where it is.
 func explained(st *donav1.RolloutStatus) bool {
-	return len(st.GetAnalysis()) > 0 && (st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING || st.GetState() == donav1.RolloutStatus_STATE_HOLDING)
+	return len(st.GetAnalysis()) > 0 && st.GetAlarm() == "" && (st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING || st.GetState() == donav1.RolloutStatus_STATE_HOLDING)
 }
 
 // Brief is the shortest account of a rollout: what moves where, how far it is,
@@ -221,8 +258,8 @@ func Brief(r Rollout, details bool) string {
 	st := r.Status
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s -> %s %s", Clean(st.GetStableVariant()), Clean(st.GetCanaryVariant()), State(st.GetState()))
-	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && st.GetStepPercent() > 0 {
-		fmt.Fprintf(&b, " step %d/%d at %d %%", st.GetStepIndex()+1, n, st.GetStepPercent())
+	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && begun(st) {
+		fmt.Fprintf(&b, " step %d/%d at %g %%", st.GetStepIndex()+1, n, stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
 	}
 	if st.GetState() != donav1.RolloutStatus_STATE_PENDING {
 		sep := ": "
@@ -249,7 +286,7 @@ func Brief(r Rollout, details bool) string {
 func Mark(r Rollout) string {
 	st := r.Status
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s|%d|%d|%s", st.GetId(), st.GetState(), st.GetStepIndex(), strings.Join(r.Quarantined, ","))
+	fmt.Fprintf(&b, "%s|%d|%d|%s|%s", st.GetId(), st.GetState(), st.GetStepIndex(), st.GetAlarm(), strings.Join(r.Quarantined, ","))
 	for _, a := range st.GetAnalysis() {
 		fmt.Fprintf(&b, "|%s=%d", a.GetName(), a.GetVerdict())
 	}
