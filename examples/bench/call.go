@@ -94,7 +94,7 @@ func callRows(ctx context.Context, dir string) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	const work = "p50 of one caller, with every check of ours"
+	const work = "p50 of one caller, including validation"
 	return []row{
 		{work, took.figure(0), took.figure(1), "µs", "bare go-plugin, AutoMTLS", 1.05, false, took.ratio(0, 1)},
 		{work, took.figure(0), took.figure(2), "µs", "plain gRPC, no TLS", 1.15, false, took.ratio(0, 2)},

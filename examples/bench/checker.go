@@ -237,14 +237,14 @@ func (c *checkup) measure() ([]row, error) {
 	percent := func(d time.Duration) float64 { return 100 * d.Seconds() / took.Seconds() }
 	work := fmt.Sprintf("%d proxies, %d of them dead, %d checks a second", checkedProxies, deadProxies, int(float64(checks)/took.Seconds()))
 	return []row{
-		{work: "from the publication until all living proxies are available", ours: first.Seconds(), unit: "s"},
+		{work: "from publishing until all live proxies are available", ours: first.Seconds(), unit: "s"},
 		{work + ": the longest time between two checks", gaps[len(gaps)-1].Seconds(), most.Seconds(), "s", "the interval, its jitter and a second", 1, false, nil},
 		{work: "the same, p50", ours: gaps[len(gaps)/2].Seconds(), unit: "s"},
-		{work: "checks that came later than that, or not at all", ours: float64(missed), unit: ""},
-		{work: "checks that came before their time", ours: float64(doubled), unit: ""},
-		{work: "tasks that were leased more than 0.5 s after they were due, of a thousand", ours: 1000 * (late - lateBefore) / (leased - leasedBefore), unit: ""},
-		{work: "CPU of the host, of one core", ours: percent(host), unit: "%"},
-		{work: "CPU of the checker with its probe's process, of one core", ours: percent(checker), unit: "%"},
+		{work: "late or missed checks", ours: float64(missed), unit: ""},
+		{work: "early checks", ours: float64(doubled), unit: ""},
+		{work: "tasks leased over 0.5 s late, per thousand", ours: 1000 * (late - lateBefore) / (leased - leasedBefore), unit: ""},
+		{work: "host CPU (one core = 100)", ours: percent(host), unit: "%"},
+		{work: "checker and probe CPU (one core = 100)", ours: percent(checker), unit: "%"},
 	}, nil
 }
 

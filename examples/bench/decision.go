@@ -53,11 +53,11 @@ func decisionJob() ([]row, error) {
 		byEndpoints[n] = m[0]
 		r := row{work: fmt.Sprintf("%d endpoints", n), ours: m[0], unit: "ns"}
 		if len(m) > 1 {
-			r.peer, r.what, r.limit = m[1], "grpc-go least_request, pick and done alone", 1.5
+			r.peer, r.what, r.limit = m[1], "grpc-go least_request, pick and done only", 1.5
 		}
 		rows = append(rows, r)
 	}
-	rows = append(rows, row{"10,000 endpoints beside 1,000", byEndpoints[10_000], byEndpoints[1000], "ns", "ours at 1,000", 1.2, false, nil})
+	rows = append(rows, row{"10,000 vs. 1,000 endpoints", byEndpoints[10_000], byEndpoints[1000], "ns", "ours at 1,000", 1.2, false, nil})
 	return append(rows, parallel...), nil
 }
 

@@ -37,7 +37,7 @@ func flagJob() ([]row, error) {
 	}
 	return []row{
 		{"a rule and a bucket, 100 flags loaded", m[0], m[1], "ns", "GrowthBook, a rule and an experiment of 4", 0.1, false, nil},
-		{"the same", m[0], m[2], "ns", "OpenFeature's provider in memory, a rule and a bucket in its evaluator", 0, false, nil},
+		{"the same", m[0], m[2], "ns", "OpenFeature in-memory provider, same logic", 0, false, nil},
 	}, nil
 }
 

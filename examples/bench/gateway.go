@@ -35,8 +35,7 @@ func gatewayJob() (rows []row, text string, err error) {
 		rows = append(rows, r...)
 		more.WriteString(t)
 	}
-	picks, err := proxyPicks()
-	return append(rows, picks...), more.String(), err
+	return rows, more.String(), nil
 }
 
 // figures are what one turn of load gave: CPU time of the proxy an operation in µs,
@@ -46,14 +45,14 @@ type figures struct{ cpu, rate, p50, p99 float64 }
 // loadRows measures three kinds of work.
 func (s *stage) loadRows() (rows []row, text string, err error) {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d clients, each as fast as it goes:\n\n| work | proxy | CPU each | each second | p50 | p99 |\n|---|---|---|---|---|---|\n", gatewayClients)
+	fmt.Fprintf(&b, "%d concurrent clients, unthrottled:\n\n| work | proxy | CPU per operation | operations/s | p50 | p99 |\n|---|---|---|---|---|---|\n", gatewayClients)
 	for _, work := range []struct {
 		do, name string
 		peer     int // that the goal is of
 		goal     float64
 	}{
 		{"get", "keep-alive request in absolute form, 1 KiB", 3, 0.5},
-		{"exchange", "1 KiB there and back inside a tunnel", 1, 1.1},
+		{"exchange", "1 KiB round trip in a tunnel", 1, 1.1},
 		{"connect", "new connection, CONNECT, a request inside, 1 KiB", 3, 0.8},
 	} {
 		all := make([][4][]float64, len(s.proxies))

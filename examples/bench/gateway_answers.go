@@ -43,10 +43,10 @@ var behaviours = []behaviour{
 	{what: "a folded field", send: webHead + "X-Fold: a\r\n b\r\n\r\n"},
 	{what: "a space before a colon", send: webHead + "X-Space : a\r\n\r\n"},
 	{what: "a field of 100 KiB", send: webHead + "X-Long: " + strings.Repeat("a", 100<<10) + "\r\n\r\n"},
-	{what: "a target of this machine: http://127.0.0.1/", send: "GET http://127.0.0.1/ HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"},
+	{what: "loopback target: http://127.0.0.1/", send: "GET http://127.0.0.1/ HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"},
 	{what: "the upstream proxy answers 407", send: "GET http://" + authHost + "/ HTTP/1.1\r\nHost: " + authHost + "\r\n\r\n"},
 	{what: "the upstream proxy answers CONNECT with 403", send: "CONNECT " + refuseHost + ":443 HTTP/1.1\r\nHost: " + refuseHost + ":443\r\n\r\n"},
-	{what: "the answer breaks off", send: "GET http://" + shortHost + "/ HTTP/1.1\r\nHost: " + shortHost + "\r\n\r\n", tell: func(a *reaction) string {
+	{what: "truncated response", send: "GET http://" + shortHost + "/ HTTP/1.1\r\nHost: " + shortHost + "\r\n\r\n", tell: func(a *reaction) string {
 		switch {
 		case a.reset:
 			return a.status() + ", then a reset"
@@ -55,9 +55,9 @@ var behaviours = []behaviour{
 		}
 		return a.status() + ", stays open"
 	}},
-	{what: "Proxy-Authorization of the client goes on", send: showHead + "Proxy-Authorization: Basic eA==\r\n\r\n", tell: goesOn("proxy-authorization")},
-	{what: "a field that Connection names goes on", send: showHead + "X-Hop: 1\r\nConnection: x-hop\r\n\r\n", tell: goesOn("x-hop")},
-	{what: "the user of the target's URI goes on", send: showHead + "\r\n", tell: goesOn("secret")},
+	{what: "client's Proxy-Authorization is forwarded", send: showHead + "Proxy-Authorization: Basic eA==\r\n\r\n", tell: goesOn("proxy-authorization")},
+	{what: "header listed in Connection is forwarded", send: showHead + "X-Hop: 1\r\nConnection: x-hop\r\n\r\n", tell: goesOn("x-hop")},
+	{what: "URI userinfo is forwarded", send: showHead + "\r\n", tell: goesOn("secret")},
 	{what: "Expect: 100-continue", send: "POST http://" + lateHost + "/ HTTP/1.1\r\nHost: " + lateHost + "\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n", more: "x", tell: func(a *reaction) string {
 		var all []string
 		for _, line := range strings.Split(a.text, "\r\n") {
@@ -67,8 +67,8 @@ var behaviours = []behaviour{
 		}
 		return strings.Join(all, ", then ")
 	}},
-	{what: "bytes that come with CONNECT", send: echoOpen + "early", tell: echoes("early")},
-	{what: "a client that ends its side of a tunnel", send: echoOpen, more: "late", end: true, tell: echoes("late")},
+	{what: "data pipelined after CONNECT", send: echoOpen + "early", tell: echoes("early")},
+	{what: "client half-closes a tunnel", send: echoOpen, more: "late", end: true, tell: echoes("late")},
 }
 
 func (a *reaction) status() string {
@@ -113,7 +113,7 @@ func echoes(word string) func(a *reaction) string {
 // answers says what each proxy does in cases where proxies differ.
 func (s *stage) answers() ([]row, string, error) {
 	var b strings.Builder
-	b.WriteString("What clients are answered:\n\n| |")
+	b.WriteString("Protocol behaviour:\n\n| |")
 	for _, p := range s.proxies {
 		b.WriteString(" " + p.name + " |")
 	}

@@ -27,7 +27,7 @@ const (
 	showHost   = "show.example"   // answers with the request's head as it came here
 	authHost   = "auth.example"   // the upstream proxy asks for credentials
 	refuseHost = "refuse.example" // the upstream proxy does not lead there
-	shortHost  = "short.example"  // the answer breaks off
+	shortHost  = "short.example"  // truncated response
 	lateHost   = "late.example"   // 100, and the answer once the body is there
 )
 

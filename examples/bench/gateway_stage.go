@@ -187,7 +187,7 @@ func (s *stage) file(name, text string) (string, error) {
 // startPlane builds our programs and starts a host, with a configuration that has the
 // upstream proxies, and a checker, without which none of them is used.
 func (s *stage) startPlane() (err error) {
-	build := exec.Command("go", "build", "-C", "../..", "-trimpath", "-o", s.dir+"/", "./cmd/dona-host", "./cmd/proxy-gateway", "./cmd/proxy-checker")
+	build := exec.Command("go", "build", "-C", "../..", "-o", s.dir+"/", "./cmd/dona-host", "./cmd/proxy-gateway", "./cmd/proxy-checker")
 	if text, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("our programs are not built: %w\n%s", err, text)
 	}

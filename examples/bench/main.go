@@ -86,19 +86,19 @@ func only(rows func() ([]row, error)) func() ([]row, string, error) {
 }
 
 var jobs = []job{
-	{"decision", "a whole decision: residency, 10 flags, weights, pick, done", only(decisionJob), false},
-	{"pick", "one pick and done of each algorithm, endpoints of equal weight, half of them busy", only(pickJob), false},
-	{"flag", "one flag of a hundred: a targeting rule and a bucket, the evaluation alone", only(flagJob), false},
-	{"outcomes", "how one call went, on its way to a host", only(outcomesJob), false},
+	{"decision", "full routing decision (residency, 10 flags, weights, pick, done)", only(decisionJob), false},
+	{"pick", "pick and done per algorithm, with equal weights and half the endpoints busy", only(pickJob), false},
+	{"flag", "evaluating one flag with a targeting rule and a percentage", only(flagJob), false},
+	{"outcomes", "reporting a call outcome to the host", only(outcomesJob), false},
 	{"snapshot", "a full snapshot of about 78 KB, one change, a burst, to 1,000 watchers in another process", only(snapshotJob), false},
-	{"memory", "what an idle watcher takes of the heap, 10,000 of them in another process", only(memoryRows), false},
+	{"memory", "host heap per idle watcher, with 10,000 watchers in another process", only(memoryRows), false},
 	{"store", "compare-and-set of a record of 256 bytes, durable", only(storeJob), false},
 	{"audit", "append an entry of about 300 bytes, durable; verify a chain", only(auditJob), false},
 	{"redis", "compare-and-set of a record of 256 bytes on a Redis server", only(redisJob), false},
-	{"pool", "snapshots of workers, runtime reports, extractions, a pick of a proxy", only(poolJob), false},
-	{"checker", "10,000 proxies that a checker checks every 30 s, all of them real processes", only(checkerJob), false},
-	{"svid", "the check of a certificate request and the SVID for it, P-256", only(svidJob), false},
-	{"gateway", "proxy-gateway beside other forward proxies, all in front of the same upstream proxies", gatewayJob, true},
+	{"pool", "worker snapshots, runtime reports, extractions and proxy picks", only(poolJob), false},
+	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
+	{"svid", "validating a CSR and issuing an SVID, P-256", only(svidJob), false},
+	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
 }
 
@@ -154,7 +154,7 @@ func table(j job, rows []row, more string) string {
 	if j.alone {
 		b.WriteString(madeBy("make bench-" + j.name))
 	}
-	b.WriteString("| work | ours | peer | | ratio | goal | |\n|---|---|---|---|---|---|---|\n")
+	b.WriteString("| Workload | Dodona | Baseline | Compared with | Ratio | Goal | Result |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range rows {
 		peer, ratio := "", ""
 		if r.peer != 0 {
@@ -218,7 +218,7 @@ func write(file string, made map[string]string, all bool) error {
 
 // madeBy says what made figures, when and where.
 func madeBy(command string) string {
-	return fmt.Sprintf("Made by `%s` on %s: %s, %d cores, %s, %s.\n\n",
+	return fmt.Sprintf("Measured with `%s` on %s: %s, %d cores, %s, %s.\n\n",
 		command, time.Now().UTC().Format("2006-01-02"), cpuName(), runtime.NumCPU(), kernel(), runtime.Version())
 }
 

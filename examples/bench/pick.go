@@ -36,7 +36,7 @@ func pickJob() ([]row, error) {
 		{donav1.Algorithm_ALGORITHM_LEAST_CONNECTIONS, "grpc-go least_request", leastrequest.Name, `{"choiceCount": 2}`},
 		{donav1.Algorithm_ALGORITHM_TIERED, "", "", ""},
 		{donav1.Algorithm_ALGORITHM_CONSISTENT_HASH, "grpc-go ring_hash by header, loads not bounded", ringhash.Name, `{"minRingSize": 4096, "maxRingSize": 4096, "requestHashHeader": "` + hashHeader + `"}`},
-		{donav1.Algorithm_ALGORITHM_PEAK_EWMA, "grpc-go least_request, which measures nothing", leastrequest.Name, `{"choiceCount": 2}`},
+		{donav1.Algorithm_ALGORITHM_PEAK_EWMA, "grpc-go least_request, no latency tracking", leastrequest.Name, `{"choiceCount": 2}`},
 	} {
 		ours, err := picks(c.algorithm, n, units)
 		if err != nil {
@@ -67,7 +67,7 @@ func pickJob() ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{"the same, 2 goroutines, each", two, goalOfPick, "ns", "the goal", 1, false, nil})
+		rows = append(rows, row{"the same, 2 goroutines, per pick", two, goalOfPick, "ns", "the goal", 1, false, nil})
 	}
 	return rows, nil
 }

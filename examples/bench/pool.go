@@ -282,7 +282,7 @@ func pushViews() ([]row, error) {
 		}
 		return float64(cpu()-before) / float64(time.Microsecond) / benchWorkers, float64(time.Since(begin)) / float64(time.Millisecond), nil
 	}
-	work := fmt.Sprintf("%d proxies, %d workers: a change that is in every view, ", benchProxies, benchWorkers)
+	work := fmt.Sprintf("%d proxies, %d workers: a change affecting every worker, ", benchProxies, benchWorkers)
 	measure := func(how string) (rows []row, err error) {
 		var took []float64
 		m, err := turns(poolTurns, func() (float64, error) {
@@ -294,8 +294,8 @@ func pushViews() ([]row, error) {
 			return nil, err
 		}
 		return []row{
-			{work: work + how, ours: m[0], unit: "µs CPU a worker, both ends"},
-			{work: "the same", ours: median(took), unit: "ms until all have it, 50 of them to coalesce"},
+			{work: work + how, ours: m[0], unit: "µs CPU per worker, both ends"},
+			{work: "the same", ours: median(took), unit: "ms to full delivery, including 50 ms coalescing"},
 		}, nil
 	}
 	rows, err := measure("whole")
@@ -400,8 +400,8 @@ func proxyPicks() ([]row, error) {
 		}
 		name := a.String()[len("ALGORITHM_"):]
 		rows = append(rows,
-			row{fmt.Sprintf("%s: pick and release, %d proxies, 2 goroutines, each", name, slots), m[1], goalOfPick, "ns", "the goal", 1, false, nil},
-			row{fmt.Sprintf("the same, 1 goroutine: %d allocations; picks a second of one core", allocs), 1e9 / m[0], 1e6, "/s", "the goal", 1, true, nil})
+			row{fmt.Sprintf("%s: pick and release, %d proxies, 2 goroutines, per pick", name, slots), m[1], goalOfPick, "ns", "the goal", 1, false, nil},
+			row{fmt.Sprintf("the same, 1 goroutine: %d allocations; picks per core", allocs), 1e9 / m[0], 1e6, "/s", "the goal", 1, true, nil})
 	}
 	return rows, nil
 }

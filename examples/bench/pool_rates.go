@@ -116,9 +116,9 @@ func reportRows() ([]row, error) {
 		}
 		rows = append(rows,
 			row{fmt.Sprintf("runtime reports of %d counters by %d workers, %s, soft", counters, reporters, c.name), m[0], c.goal, "/s", "the goal", 1, true, nil},
-			row{work: "the same", ours: median(each), unit: "µs CPU of the host a report"})
+			row{work: "the same", ours: median(each), unit: "µs host CPU per report"})
 		if p.server != nil {
-			rows = append(rows, row{work: "the same", ours: median(servers), unit: "µs CPU of the server a report"})
+			rows = append(rows, row{work: "the same", ours: median(servers), unit: "µs Redis CPU per report"})
 		}
 	}
 	return rows, nil

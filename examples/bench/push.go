@@ -74,7 +74,7 @@ type side struct {
 
 var (
 	oursDelta = side{"ours", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, true) }}
-	oursFull  = side{"ours, whole snapshots", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, false) }}
+	oursFull  = side{"ours, full snapshots", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, false) }}
 	peerDelta = side{"go-control-plane, linear cache, delta", func(w, n, each int) (*pusher, error) { return newLinear(w, n, each) }}
 	peerTuned = side{"the same at our transport options", func(w, n, each int) (*pusher, error) {
 		return newLinear(w, n, each, snapshot.ServerOptions()[1:]...)
@@ -130,7 +130,7 @@ const idleWatchers = 10_000
 
 // memoryRows measures what an idle watcher takes, each with a connection of its own.
 func memoryRows() (rows []row, err error) {
-	const unit = "B of heap a watcher"
+	const unit = "B heap per watcher"
 	heap := func(s side, resources int) (float64, error) {
 		p, err := s.open(idleWatchers, resources, 1)
 		if err != nil {
@@ -156,7 +156,7 @@ func memoryRows() (rows []row, err error) {
 		if small == 0 {
 			small = ours
 		} else {
-			rows = append(rows, row{"the same, beside one of 200", ours, small, unit, "ours at 200", 1.05, false, nil})
+			rows = append(rows, row{"the same, vs. 200", ours, small, unit, "ours at 200", 1.05, false, nil})
 		}
 	}
 	return rows, nil
@@ -164,7 +164,7 @@ func memoryRows() (rows []row, err error) {
 
 // pushRows measures what a change and a burst cost.
 func pushRows() (rows []row, err error) {
-	const cpuUnit, msUnit = "µs CPU a watcher", "ms until all have it"
+	const cpuUnit, msUnit = "µs CPU per watcher", "ms to full delivery"
 	m, err := measurePushes(200, 10, true, oursDelta, peerDelta, peerTuned)
 	if err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func pushRows() (rows []row, err error) {
 		row{"the same", ours.cpu, tuned.cpu, cpuUnit, peerTuned.name, 0.55, false, nil},
 		row{"the same", ours.ms, peer.ms, msUnit, peerDelta.name, 0, false, nil},
 		row{"a burst of 200 changes at 1 kHz", ours.burstCPU, peer.burstCPU, "ms CPU", peerDelta.name, 0.6, false, nil},
-		row{"the same", ours.burstMS, peer.burstMS, "ms from the last until all have it", peerDelta.name, 0.6, false, nil},
+		row{"the same", ours.burstMS, peer.burstMS, "ms from last change to full delivery", peerDelta.name, 0.6, false, nil},
 	)
 	if m, err = measurePushes(2000, 1, false, oursDelta, peerDelta); err != nil {
 		return nil, err
@@ -187,14 +187,14 @@ func pushRows() (rows []row, err error) {
 		return nil, err
 	}
 	rows = append(rows,
-		row{"one of 2,000 endpoints changes, beside one of 200", large.cpu, m[0].cpu, cpuUnit, "ours at 200", 1.25, false, nil})
+		row{"one of 2,000 endpoints changes, vs. 200", large.cpu, m[0].cpu, cpuUnit, "ours at 200", 1.25, false, nil})
 	if m, err = measurePushes(200, 10, false, oursFull, peerFull); err != nil {
 		return nil, err
 	}
 	return append(rows,
-		row{"one of 2,000 endpoints changes, whole snapshots", m[0].cpu, m[1].cpu, cpuUnit, peerFull.name, 0.08, false, nil},
+		row{"one of 2,000 endpoints changes, full snapshots", m[0].cpu, m[1].cpu, cpuUnit, peerFull.name, 0.08, false, nil},
 		row{"the same", m[0].ms, m[1].ms, msUnit, peerFull.name, 0, false, nil},
-		row{"deltas beside whole snapshots, 2,000 endpoints", ours.cpu, m[0].cpu, cpuUnit, oursFull.name, 0, false, nil},
+		row{"deltas vs. full snapshots, 2,000 endpoints", ours.cpu, m[0].cpu, cpuUnit, oursFull.name, 0, false, nil},
 		row{"the same", ours.ms, m[0].ms, msUnit, oursFull.name, 0, false, nil}), nil
 }
 

@@ -47,7 +47,7 @@ func redisJob() ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{c.work, m[0], m[1], "/s", "a hand-written script, a connection a caller", c.goal, true, nil})
+		rows = append(rows, row{c.work, m[0], m[1], "/s", "plain Lua script, one connection per caller", c.goal, true, nil})
 	}
 	for _, more := range []func() ([]row, error){redisCounters, twoHosts} {
 		r, err := more()
@@ -120,7 +120,7 @@ func redisCounters() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []row{{countersWork + ", soft", m[0], m[1], "/s", "a hand-written script, a hash field each", 0, true, nil}}, nil
+	return []row{{countersWork + ", soft", m[0], m[1], "/s", "plain Lua script, one hash field per counter", 0, true, nil}}, nil
 }
 
 // twoHosts measures how long a change on one host takes until all watchers of another
@@ -182,7 +182,7 @@ func twoHosts() ([]row, error) {
 	}
 	var rows []row
 	add := func(work string, took []float64) {
-		const unit, most = "ms", "the most allowed"
+		const unit, most = "ms", "the goal"
 		rows = append(rows,
 			row{work: work + ", p50", ours: took[len(took)/2], unit: unit},
 			row{work + ", p99", took[len(took)*99/100], 500, unit, most, 1, false, nil})

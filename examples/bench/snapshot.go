@@ -48,7 +48,7 @@ func snapshotJob() (rows []row, err error) {
 			return nil, err
 		}
 		r := row{fmt.Sprintf("%d watchers on %d connections, a frame of %.1f KB", watchers, c.conns, float64(size)/1000), m[0], m[1],
-			"µs CPU a watcher", "one TCP write of the same bytes", c.limit, false, nil}
+			"µs CPU per watcher", "one TCP write of the same bytes", c.limit, false, nil}
 		rows = append(rows, r)
 	}
 	more, err := pushRows()

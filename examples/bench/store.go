@@ -115,7 +115,7 @@ func storeJob() ([]row, error) {
 // counters is how many counters one record of a runtime report holds.
 const (
 	counters     = 512
-	countersWork = "1 caller, adds to 512 counters that are one record"
+	countersWork = "1 caller, increments 512 counters in one record"
 )
 
 // countersOp adds one to each counter of a record.

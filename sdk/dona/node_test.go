@@ -31,9 +31,12 @@ const nodeClient = "../../examples/node-client"
 // node skips the test where there is no Node.js, or its packages cannot be had.
 func node(t *testing.T) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("%s is not on the PATH", name)
+			t.Skip("missing tool: " + name)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(nodeClient, "node_modules/@grpc/grpc-js")); err == nil {
@@ -43,7 +46,7 @@ func node(t *testing.T) {
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "npm", "install", "--no-fund", "--no-audit", "--no-package-lock", "--loglevel=error", "--prefix", nodeClient).CombinedOutput()
 	if err != nil {
-		t.Skipf("npm install: %v: %.200s", err, out)
+		t.Skipf("missing tool: npm (npm install failed: %v: %.200s)", err, out)
 	}
 }
 
@@ -421,8 +424,9 @@ func randomEndpoint(r *rand.Rand, id int) *donav1.Endpoint {
 }
 
 func randomFlag(r *rand.Rand, key int) *donav1.FlagRule {
-	f := &donav1.FlagRule{Flag: fmt.Sprint("f", key), Service: "checkout", RolloutPercent: r.Uint32N(101), RolloutVariant: fmt.Sprint("v", r.IntN(4)),
-		Disabled: r.IntN(5) == 0, HashVersion: r.Uint32N(2), Version: r.Uint64()}
+	f := &donav1.FlagRule{Flag: fmt.Sprint("f", key), Service: "checkout", RolloutPercent: r.Uint32N(101), RolloutFraction: r.Uint32N(110),
+		RolloutVariant: fmt.Sprint("v", r.IntN(4)),
+		Disabled:       r.IntN(5) == 0, HashVersion: r.Uint32N(2), Version: r.Uint64()}
 	for range r.IntN(3) {
 		f.Targeting = append(f.Targeting, &donav1.TargetingRule{Attribute: []string{"country", "other"}[r.IntN(2)],
 			Operator: donav1.TargetingRule_Operator(r.Int32N(15)), Values: []string{[]string{"CH", "C", "7", "1.2.3", "::1"}[r.IntN(5)], word(r, 5)}[:r.IntN(3)], Variant: fmt.Sprint("v", r.IntN(3))})
@@ -435,6 +439,11 @@ func randomWeights(r *rand.Rand) []*donav1.VariantWeight {
 		return nil
 	}
 	n := r.Uint32N(101)
+	if r.IntN(2) == 0 {
+		points := r.Uint32N(2) * r.Uint32N(10_001)
+		return []*donav1.VariantWeight{{Variant: "v1", Weight: n, BasisPoints: points, Salt: word(r, 5), Standby: true},
+			{Variant: "v0", Weight: 100 - n, BasisPoints: 10_000 - points}}
+	}
 	return []*donav1.VariantWeight{{Variant: "v1", Weight: n}, {Variant: "v0", Weight: 100 - n}}
 }
 

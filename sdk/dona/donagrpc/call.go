@@ -31,7 +31,7 @@ func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 func (r *route) start(info balancer.PickInfo, pick *dona.Pick) *call {
 	c := r.newCall(info.Ctx, pick)
 	if s, ok := info.Ctx.Value(streamKey{}).(*stream); ok && s.method == info.FullMethodName {
-		c.StreamMethod, c.Aborter = true, s
+		c.StreamMethod, c.Duplex, c.Aborter = true, true, s
 		defer s.attempt.Store(c)
 	} else {
 		c.StreamMethod = streamingMethod(info.FullMethodName)

@@ -15,6 +15,9 @@ import (
 // The example's programs, processes of their own: two variants, and a client that
 // follows a flag, also when a variant leaves.
 func TestExampleProcess(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	h := donatest.Start(t)
 	name := filepath.Join(t.TempDir(), "grpc-service")
 	if out, err := exec.Command("go", "build", "-o", name, "github.com/dodona-project/dodona/examples/grpc-service").CombinedOutput(); err != nil {

@@ -25,7 +25,7 @@ type picker struct {
 	problem   error    // why the last connection failed
 
 	once sync.Once
-	down []string // see allDown
+	down map[string][]string // by variant; see allDown
 }
 
 // When many are away, which is so at the start and when a network is cut, they are
@@ -35,16 +35,18 @@ const (
 	turns   = 32 // decisions for one attempt of a call, when more are away
 )
 
-// allDown returns the IDs of all endpoints whose connection has failed.
-func (p *picker) allDown() []string {
+// allDown returns the IDs of a variant's endpoints whose connection has failed.
+func (p *picker) allDown(variant string) []string {
 	p.once.Do(func() {
+		p.down = map[string][]string{}
 		for i := range p.endpoints {
-			if c := p.byAddress[p.endpoints[i].Address]; c != nil && c.failed.Load() {
-				p.down = append(p.down, p.endpoints[i].ID)
+			e := &p.endpoints[i]
+			if c := p.byAddress[e.Address]; c != nil && c.failed.Load() {
+				p.down[e.Variant] = append(p.down[e.Variant], e.ID)
 			}
 		}
 	})
-	return p.down
+	return p.down[variant]
 }
 
 // Pick decides one attempt of a call. Errors without a status let calls that wait
@@ -105,8 +107,8 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 			return nil
 		}
 		req.Tried = append(slices.Clip(req.Tried), pick.Endpoint.ID)
-		if turn == turns || turn == 0 && len(p.away) > 0 {
-			req.Tried = append(req.Tried, p.allDown()...)
+		if turn >= turns || len(p.away) > 0 {
+			req.Tried = append(req.Tried, p.allDown(pick.Endpoint.Variant)...)
 		}
 		next, err := p.service.Failover(ctx, req, pick.Decision)
 		if variant := pick.Endpoint.Variant; next.Endpoint.Variant == variant || ctx.Err() != nil || slices.Contains(h.unreachable, variant) {

@@ -31,6 +31,7 @@ type stream struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	attempt  atomic.Pointer[call]
+	sent     bool // used only by SendMsg
 	received bool // used only by RecvMsg
 }
 
@@ -50,6 +51,14 @@ func interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Client
 
 // Abort implements flight.Aborter.
 func (s *stream) Abort(cause error) { s.cancel(cause) }
+
+func (s *stream) SendMsg(m any) error {
+	if c := s.attempt.Load(); c != nil && !s.sent {
+		s.sent = true
+		c.Sending()
+	}
+	return s.ClientStream.SendMsg(m)
+}
 
 func (s *stream) RecvMsg(m any) error {
 	if c := s.attempt.Load(); c != nil && !s.received {

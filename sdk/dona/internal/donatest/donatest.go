@@ -29,8 +29,8 @@ import (
 // left and removes the built program.
 func Main(m *testing.M) {
 	code := m.Run()
-	if name, err := program(); err == nil {
-		_ = os.RemoveAll(filepath.Dir(name))
+	if buildDir != "" {
+		_ = os.RemoveAll(buildDir)
 	}
 	if code == 0 {
 		if err := goleak.Find(); err != nil {
@@ -41,12 +41,16 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
+// buildDir is empty unless a test needed the host.
+var buildDir string
+
 // program builds the host once for all tests of a package.
 var program = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "dona-host-test-*")
 	if err != nil {
 		return "", err
 	}
+	buildDir = dir
 	name := filepath.Join(dir, "dona-host")
 	if out, err := exec.Command("go", "build", "-o", name, "github.com/dodona-project/dodona/cmd/dona-host").CombinedOutput(); err != nil {
 		return "", errors.Join(fmt.Errorf("build dona-host: %w\n%s", err, out), os.RemoveAll(dir))

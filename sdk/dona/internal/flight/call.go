@@ -72,16 +72,17 @@ type Call struct {
 	set        *Set
 	prev, next *Call // guarded by set.mu
 
-	mu          sync.Mutex
-	blocked     bool // the caller is waiting for headers or body data
-	uploading   bool // the transport is waiting for the caller's request body
-	responded   bool
-	established bool // a stream that has had its first response
-	unbounded   bool // the body has no declared length
-	draining    bool // the endpoint announced its shutdown during the call
-	ended       bool
-	aborted     error
-	withdrawn   time.Time // zero while the variant receives traffic
+	mu            sync.Mutex
+	blocked       bool // the caller is waiting for headers or body data
+	uploading     bool // the transport is waiting for the caller's request body
+	uploadStalled bool // it once waited for a second or longer
+	responded     bool
+	established   bool // a stream that has had its first response
+	unbounded     bool // the body has no declared length
+	draining      bool // the endpoint announced its shutdown during the call
+	ended         bool
+	aborted       error
+	withdrawn     time.Time // zero while the variant receives traffic
 
 	began, changed, respondedAt time.Duration // readings of now()
 	waited, callerTime          time.Duration // totals up to changed
@@ -100,6 +101,7 @@ func (c *Call) advance() {
 	t := now()
 	d := t - c.changed
 	c.changed = t
+	c.uploadStalled = c.uploadStalled || c.uploading && d >= openAfter
 	if !c.waiting() {
 		c.callerTime += d
 		return
@@ -124,6 +126,14 @@ func (c *Call) Uploading(on bool) {
 	defer c.mu.Unlock()
 	c.advance()
 	c.uploading = on
+}
+
+// Sending discards the time spent waiting before the caller's first message.
+func (c *Call) Sending() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	c.callerTime, c.waited = c.callerTime+c.waited, 0
 }
 
 // Responded records the arrival of response headers.
@@ -193,7 +203,7 @@ func (c *Call) classify(how Ending, status Status, t time.Duration) Result {
 	switch {
 	case how == CallerError:
 		r.Class = Unreported
-	case how == Unreachable && !c.Duplex && slowCaller && t-c.began-r.Latency >= openAfter:
+	case how == Unreachable && !c.Duplex && slowCaller && (c.uploadStalled || c.uploading && t-c.changed >= openAfter):
 		r.Class = Unreported // the endpoint gave up on a stalled upload
 	case how == Unreachable:
 		r.Class, r.Code = Failed, "unreachable"

@@ -364,3 +364,38 @@ func TestNotingAllocatesNothing(t *testing.T) {
 		t.Errorf("%v allocations", least)
 	}
 }
+
+func TestFailuresSurviveAFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		i, p := &inbox{}, program(t)
+		r := start(i)
+		for service := range 5000 {
+			name := fmt.Sprint("service-", service)
+			r.Open(name, []*donav1.OpenCalls{{Service: name, Variant: "v1", Count: 1}})
+		}
+		for n := range 100_000 {
+			r.Outcome(p, 0, report.Outcome{Success: true, Code: fmt.Sprint(n)})
+			if n%100 == 0 {
+				r.Outcome(p, 0, report.Outcome{Latency: time.Duration(n) * time.Millisecond})
+				r.Abandoned(p, 0, time.Second)
+			}
+		}
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var unsuccessful uint32
+		for _, b := range i.all() {
+			if n := len(b.Calls) + len(b.Abandoned) + len(b.Open); n > 4096 {
+				t.Errorf("batch has %d items", n)
+			}
+			for _, c := range append(b.Calls, b.Abandoned...) {
+				if !c.Success {
+					unsuccessful += c.Count
+				}
+			}
+		}
+		if unsuccessful != 2000 {
+			t.Errorf("%d of 2000 failed and abandoned calls were reported", unsuccessful)
+		}
+	})
+}
