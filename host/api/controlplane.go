@@ -40,6 +40,7 @@ type ControlPlane struct {
 
 	watches  watches
 	sharings sharings
+	ingress  ingressFeed
 }
 
 // Checks knows the health of what is checked.

@@ -200,6 +200,14 @@ func TestOtherObjects(t *testing.T) {
 			s, err := donav1.NewControlPlaneClient(conn).WatchConfig(ctx(t), &donav1.WatchConfigRequest{Service: "api", CallerService: name})
 			return recv(s, &donav1.ConfigSnapshot{}, err)
 		}, codes.OK},
+		donav1.ControlPlane_WatchIngress_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			s, err := donav1.NewControlPlaneClient(conn).WatchIngress(ctx(t), &donav1.WatchIngressRequest{CallerService: name})
+			return recv(s, &donav1.IngressRules{}, err)
+		}, codes.OK},
+		donav1.ControlPlane_GetDrainStatus_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewControlPlaneClient(conn).GetDrainStatus(ctx(t), &donav1.GetDrainStatusRequest{Service: name, EndpointId: "a"})
+			return err
+		}, codes.OK},
 		donav1.ControlPlane_ReportStats_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := donav1.NewControlPlaneClient(conn).ReportStats(ctx(t), &donav1.StatsBatch{Calls: []*donav1.CallOutcome{
 				{Service: "api", Variant: "v1", UnixMs: time.Now().UnixMilli()}, {Service: "api", Variant: "v1", CallerService: name, UnixMs: time.Now().UnixMilli()}}})

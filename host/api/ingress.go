@@ -1,12 +1,142 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+const (
+	ingressCoalesce = 100 * time.Millisecond // minimum time between two reads of the rules
+	ingressRetry    = time.Second
 )
 
 // SetIngress sets or deletes the rule of a host and path prefix.
 func (s *ControlPlane) SetIngress(ctx context.Context, req *donav1.SetIngressRequest) (*donav1.Empty, error) {
 	return &donav1.Empty{}, s.Plane.SetIngress(ctx, actor(ctx), req)
+}
+
+// WatchIngress streams the rules of the services that the caller may watch.
+func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream donav1.ControlPlane_WatchIngressServer) error {
+	ctx := stream.Context()
+	caller := cmp.Or(req.CallerService, who(ctx).service())
+	if caller != "" {
+		if err := refusal.Check("caller_service", limits.Service(caller)); err != nil {
+			return err
+		}
+	}
+	if err := refusal.Check("caller_region", limits.OptionalName(req.CallerRegion)); err != nil {
+		return err
+	}
+	if err := who(ctx).is(identity.Service, "caller_service", caller); err != nil {
+		return err
+	}
+	feed := s.ingress.join(s.Store, s.Plane)
+	defer s.ingress.leave()
+	var sent *donav1.IngressRules
+	for {
+		state := feed.Load()
+		if state.err != nil {
+			return state.err
+		}
+		visible := &donav1.IngressRules{}
+		for _, group := range state.groups {
+			if service.MayWatch(group.Shared, caller, req.CallerRegion) {
+				visible.Rules = append(visible.Rules, group.Rules...)
+			}
+		}
+		if state.loaded && (sent == nil || !proto.Equal(sent, visible)) {
+			if err := stream.Send(visible); err != nil {
+				return err
+			}
+			sent = visible
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.Stopping:
+			return errStopping
+		case <-state.replaced:
+		}
+	}
+}
+
+// ingressState is one immutable result of reading the rules.
+type ingressState struct {
+	groups   []service.IngressGroup
+	loaded   bool
+	err      error // set only if no read has succeeded yet
+	replaced chan struct{}
+}
+
+// ingressFeed reads the rules once for all watchers of this host, and only while
+// there are any. The zero value is ready.
+type ingressFeed struct {
+	mu       sync.Mutex
+	watchers int
+	current  *atomic.Pointer[ingressState]
+	stop     context.CancelFunc
+}
+
+func (f *ingressFeed) join(st store.Store, plane *service.Plane) *atomic.Pointer[ingressState] {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.watchers++; f.watchers == 1 {
+		ctx, stop := context.WithCancel(context.Background())
+		f.current, f.stop = &atomic.Pointer[ingressState]{}, stop
+		f.current.Store(&ingressState{replaced: make(chan struct{})})
+		go followIngress(ctx, st, plane, f.current)
+	}
+	return f.current
+}
+
+func (f *ingressFeed) leave() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.watchers--; f.watchers == 0 {
+		f.stop()
+		f.current = nil
+	}
+}
+
+// followIngress updates current until ctx ends or the store closes. The last rules
+// stay in place while the store is unavailable.
+func followIngress(ctx context.Context, st store.Store, plane *service.Plane, current *atomic.Pointer[ingressState]) {
+	rules, sharing := st.Watch(ctx, service.IngressPrefix), st.Watch(ctx, service.SharedPrefix)
+	for open := true; open; {
+		next := &ingressState{replaced: make(chan struct{})}
+		next.err = st.View(ctx, func(tx store.ReadTx) (err error) {
+			next.groups, err = plane.AllIngresses(tx)
+			return err
+		})
+		next.loaded = next.err == nil
+		if next.loaded || !current.Load().loaded {
+			close(current.Swap(next).replaced)
+		}
+		var retry <-chan time.Time
+		if next.err != nil {
+			retry = time.After(ingressRetry)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(ingressCoalesce):
+		}
+		select {
+		case _, open = <-rules:
+		case _, open = <-sharing:
+		case <-retry:
+		}
+	}
 }

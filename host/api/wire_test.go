@@ -188,6 +188,7 @@ func TestWireSizes(t *testing.T) {
 	}{
 		{donav1.ControlPlane_RegisterEndpoint_FullMethodName, endpoint(nil)},
 		{donav1.ControlPlane_WatchConfig_FullMethodName, &donav1.WatchConfigRequest{Service: "web"}},
+		{donav1.ControlPlane_WatchIngress_FullMethodName, &donav1.WatchIngressRequest{CallerService: "web"}},
 		{donav1.ControlPlane_WatchStatus_FullMethodName, &donav1.GetStatusRequest{Service: "web"}},
 	} {
 		s, err := e.conn.NewStream(ctx(t), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, tc.method, grpc.ForceCodecV2(raw{}))

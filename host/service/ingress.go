@@ -19,8 +19,11 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
+// IngressPrefix is the store prefix of all ingress rules.
+const IngressPrefix = "ingress/"
+
 func ingressIndex(service string) string { return "svc/" + service + "/ingress" }
-func ingressKey(id string) string        { return "ingress/" + id }
+func ingressKey(id string) string        { return IngressPrefix + id }
 
 // ingressID names the one rule that a host and path prefix can have.
 func ingressID(host, prefix string) string {
@@ -169,4 +172,51 @@ func (p *Plane) Ingresses(tx store.ReadTx, service string) ([]*donav1.Ingress, e
 		return cmp.Or(cmp.Compare(a.GetHost(), b.GetHost()), cmp.Compare(a.GetPathPrefix(), b.GetPathPrefix()))
 	})
 	return rules, nil
+}
+
+// IngressGroup holds the ingress rules of one service and its sharing policy.
+type IngressGroup struct {
+	Shared *donav1.SharedService // nil = visible to every caller
+	Rules  []*donav1.Ingress
+}
+
+// AllIngresses returns the rules of every service, in a constant number of store
+// round trips. It omits a service whose sharing policy is corrupt.
+func (p *Plane) AllIngresses(tx store.ReadTx) ([]IngressGroup, error) {
+	all, err := tx.Scan(servicesIndex, 0, 0, 0)
+	if err != nil {
+		return nil, err
+	}
+	var services []string
+	var ids []store.Entry
+	for _, service := range all {
+		// Continue after an error, so that a remote store batches all the scans.
+		entries, scanErr := tx.Scan(ingressIndex(service.Member), 0, 0, 0)
+		err = cmp.Or(err, scanErr)
+		if len(entries) > 0 {
+			services, ids = append(services, service.Member), append(ids, entries...)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(store.Fetch(tx, ids, ingressKey), p.FetchShared(tx, services)); err != nil {
+		return nil, err
+	}
+	var groups []IngressGroup
+	for _, service := range services {
+		shared, err := p.Shared(tx, service)
+		if errors.Is(err, store.ErrDamaged) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		rules, err := p.Ingresses(tx, service)
+		if err != nil {
+			return nil, err
+		}
+		groups = append(groups, IngressGroup{Shared: shared, Rules: rules})
+	}
+	return groups, nil
 }
