@@ -99,6 +99,7 @@ var jobs = []job{
 	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
 	{"svid", "validating a CSR and issuing an SVID, P-256", only(svidJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
+	{"proxy", "dona proxy vs. other reverse proxies, HTTP/1.1 keep-alive, 1 KiB responses", proxyJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
 }
 
@@ -110,6 +111,7 @@ func main() {
 	asFar()                          // nor the upstream proxies
 	asLoad()                         // nor their clients
 	asReference()                    // nor the forward proxy that is a peer
+	asReverseProxy()                 // nor the reverse proxy that is a peer
 	name := flag.String("job", "", "run this job only")
 	file := flag.String("write", "", "write the tables to this file, when all jobs ran or one that runs only when it is named")
 	flag.Parse()

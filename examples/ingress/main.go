@@ -24,11 +24,11 @@ import (
 )
 
 func main() {
-	host := flag.String("host", "127.0.0.1:7600", "host:port of the control plane; several with commas")
-	listen := flag.String("listen", "127.0.0.1:8080", "where to listen")
-	caller := flag.String("caller", "edge", "the service that this one calls as")
-	region := flag.String("region", "", "where it runs")
-	refresh := flag.Duration("refresh", 0, "how often the rules are read again; 0 = 5s")
+	host := flag.String("host", "127.0.0.1:7600", "comma-separated host:port addresses of the control plane")
+	listen := flag.String("listen", "127.0.0.1:8080", "address to listen on")
+	caller := flag.String("caller", "edge", "service name of this ingress")
+	region := flag.String("region", "", "region that this ingress runs in")
+	refresh := flag.Duration("refresh", 0, "longest wait before reconnecting to a host or polling an older one; 0 = 5s")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -45,7 +45,7 @@ func run(ctx context.Context, host, listen, caller, region string, refresh time.
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	edge, err := client.Ingress(dona.IngressConfig{Refresh: refresh, Request: request})
+	edge, err := client.Ingress(dona.IngressConfig{Refresh: refresh, Request: request, Timeout: 15 * time.Second})
 	if err != nil {
 		return err
 	}

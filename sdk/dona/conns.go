@@ -129,28 +129,6 @@ func (c *Client) stay(h *host, cancel context.CancelCauseFunc) (stop func() bool
 	})
 }
 
-// ask makes calls that change nothing on one host, and on the next ones when it
-// cannot serve. The error is the last host's, and names it.
-func (c *Client) ask(ctx context.Context, calls func(context.Context, donav1.ControlPlaneClient) error) (*host, error) {
-	for avoid, tries := hosts.None, 0; ; {
-		h := c.next(avoid)
-		api, err := c.api(ctx, h)
-		if err == nil {
-			err = calls(ctx, api)
-		}
-		if ctx.Err() != nil {
-			return h, ctx.Err()
-		}
-		c.note(h, err)
-		if err == nil {
-			return h, nil
-		}
-		if avoid, tries = h.place, tries+1; tries >= len(c.hosts) || !c.another(h) {
-			return h, fmt.Errorf("host %s: %w", h.address, err)
-		}
-	}
-}
-
 // sendReport delivers one batch, each try after the first to another host: what
 // hosts know of a reporter they share, so a batch counts once wherever it arrives.
 func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {

@@ -1,9 +1,12 @@
 package dona
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"strings"
@@ -11,210 +14,151 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
-// IngressConfig says how an Ingress works. The zero value routes by the rules of
-// all services.
+// IngressConfig configures an Ingress. The zero value routes by the rules of all
+// services that the caller may watch.
 type IngressConfig struct {
-	// Services are those whose rules count; empty = all that the host knows. Name
-	// them where there are many: the rules of each are read with its status.
+	// Services limits routing to the rules of these services; empty = all.
 	Services []string
-	// Refresh is how often the rules are read again; 5 s when 0, at least 100 ms.
+	// Refresh is the longest wait before reconnecting to a host, and the polling
+	// interval for a host too old to stream rules; 5 s when 0, at least 100 ms.
 	Refresh time.Duration
-	// Request says what the decision for an HTTP request depends on: its unit, its
-	// attributes, the regions that may serve it. nil = on nothing. The regions of
-	// the ingress rule and what was tried are added to it.
+	// Request returns the unit, attributes and regions for an HTTP request; nil =
+	// none. The ingress adds the rule's regions and the endpoints already tried.
 	Request func(*http.Request) Request
-	// Transport makes the calls to the endpoints; nil = one of its own without
-	// proxies.
+	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
+	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS or HTTP2.
 	Transport http.RoundTripper
+
+	// Service, if set, receives every request, and ingress rules are not used.
+	Service string
+	// TLS returns the TLS configuration for a service's endpoints, or nil for
+	// plaintext. ServerName defaults to the service name.
+	TLS func(service string) *tls.Config
+	// HTTP2 sends all requests except protocol upgrades over HTTP/2.
+	HTTP2 bool
+	// Rewrite modifies the outbound request after X-Forwarded-* has been set.
+	Rewrite func(*httputil.ProxyRequest)
+	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
+	Timeout time.Duration
+	// Failure classifies responses, as in TransportConfig.
+	Failure func(*http.Response) bool
 }
 
-// Ingress is an http.Handler that brings requests from outside to the services:
-// a request's host and path give the service by the ingress rules, and the service
-// decides its endpoint with the client's caller as the caller. It works until the
-// client is closed.
+// Ingress is a reverse proxy for HTTP and gRPC requests from outside. The ingress
+// rules map a request's host and path to a service, which picks the endpoint.
 type Ingress struct {
 	client *Client
 	config IngressConfig
 	proxy  *httputil.ReverseProxy
+	only   *ingressUpstream // of IngressConfig.Service
 
-	table     atomic.Pointer[ingress.Table]
-	problem   atomic.Pointer[error]
-	ready     chan struct{} // closed with the first table
-	readyOnce sync.Once
+	routes  atomic.Pointer[ingressRoutes]
+	problem atomic.Pointer[error]
+	ready   chan struct{} // closed with the first routes
 }
 
-const (
-	defaultRefresh = 5 * time.Second
-	minRefresh     = 100 * time.Millisecond
-	readTimeout    = 10 * time.Second      // for one status
-	readPause      = 20 * time.Millisecond // between two, so that many services do not flood a host
-)
+// IngressResult describes how a request was routed, for access logs and metrics.
+type IngressResult struct {
+	Service  string   // empty if no rule matched
+	Endpoint Endpoint // of the last attempt; zero if there was none
+	// Reason is empty if the endpoint's response was forwarded. Otherwise it is
+	// no_route, bad_request, body_too_large, client_timeout, client_closed,
+	// no_endpoint, variant_withdrawn, upstream_timeout or upstream_error.
+	Reason string
+	Err    error // the cause, which the client never sees
+}
 
-// Ingress makes a handler that routes by the ingress rules and begins to read
-// them. The client must have a caller: hosts and services see it as who asks.
+// Ingress returns a handler that routes by the ingress rules and starts to watch
+// them. The client must have a caller service; see WithCaller.
 func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
-	if c.opts.callerService == "" {
-		return nil, errors.New("an ingress calls as a service of its own: give Dial the option WithCaller")
+	switch {
+	case c.opts.callerService == "":
+		return nil, errors.New("an ingress requires a caller service: pass WithCaller to Dial")
+	case config.Service != "" && len(config.Services) > 0:
+		return nil, errors.New("ingress: Service and Services cannot be combined")
+	case config.Transport != nil && (config.TLS != nil || config.HTTP2):
+		return nil, errors.New("ingress: Transport cannot be combined with TLS or HTTP2")
 	}
-	if config.Refresh == 0 {
-		config.Refresh = defaultRefresh
-	}
-	config.Refresh = max(config.Refresh, minRefresh)
-	if config.Transport == nil {
-		config.Transport = direct(true)
-	}
+	config.Refresh = max(cmp.Or(config.Refresh, defaultRefresh), minRefresh)
 	i := &Ingress{client: c, config: config, ready: make(chan struct{})}
 	i.proxy = &httputil.ReverseProxy{
-		Transport:    hops{config.Transport},
-		Rewrite:      rewrite,
-		ErrorHandler: failed,
+		Transport:    exchanges{},
+		Rewrite:      i.rewrite,
+		ErrorHandler: forwardingFailed,
+		BufferPool:   &copyBuffers{},
+		ErrorLog:     slog.NewLogLogger(c.opts.log.Handler(), slog.LevelDebug),
+	}
+	if config.Service != "" {
+		if err := name.Service(config.Service); err != nil {
+			return nil, fmt.Errorf("ingress: Service %w", err)
+		}
+		i.only = i.newUpstream(config.Service)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return nil, ErrClosed
 	}
-	c.work.Go(func() { i.refresh(c.ctx) })
+	c.work.Go(func() {
+		if i.only == nil {
+			i.follow(c.ctx)
+		}
+		<-c.ctx.Done()
+		i.closeIdleConnections()
+	})
 	return i, nil
 }
 
-// Ready waits until the rules were read for the first time.
-func (i *Ingress) Ready(ctx context.Context) error {
-	select {
-	case <-i.ready:
-		return nil
-	case <-ctx.Done():
-		err := fmt.Errorf("wait for the ingress rules: %w", context.Cause(ctx))
-		if problem := i.Problem(); problem != nil {
-			err = fmt.Errorf("%w: %w", err, problem)
-		}
-		return err
-	case <-i.client.ctx.Done():
-		return ErrClosed
-	}
-}
-
-// Table returns the rules in use; without any before Ready.
-func (i *Ingress) Table() *ingress.Table {
-	if t := i.table.Load(); t != nil {
-		return t
-	}
-	return &ingress.Table{}
-}
-
-// Problem says why the rules could not be read the last time, or which of them
-// are wrong; nil when all is well. Requests go on by the last rules that were
-// read.
-func (i *Ingress) Problem() error {
-	if err := i.problem.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
-
-func (i *Ingress) refresh(ctx context.Context) {
-	for {
-		var rules []ingress.Rule
-		h, err := i.client.ask(ctx, func(ctx context.Context, api donav1.ControlPlaneClient) (err error) {
-			rules, err = i.read(ctx, api)
-			return err
-		})
-		if ctx.Err() != nil {
-			return
-		}
-		if err == nil {
-			var table *ingress.Table
-			if table, err = ingress.New(rules); err != nil {
-				err = fmt.Errorf("host %s: %w", h.address, err)
-			}
-			i.use(table)
-		}
-		i.problem.Store(&err)
-		if err != nil {
-			i.client.opts.log.Warn("ingress rules", "host", h.address, "error", err)
-		}
-		if !sleep(ctx, i.config.Refresh) {
-			return
-		}
-	}
-}
-
-// use puts a table into use and begins to watch the services it leads to.
-func (i *Ingress) use(table *ingress.Table) {
-	for _, r := range table.Rules() {
-		i.client.Service(r.Service)
-	}
-	i.table.Store(table)
-	i.readyOnce.Do(func() { close(i.ready) })
-}
-
-// read asks one host for the rules of all services that count.
-func (i *Ingress) read(ctx context.Context, api donav1.ControlPlaneClient) ([]ingress.Rule, error) {
-	services := i.config.Services
-	if len(services) == 0 {
-		reply, err := ask(ctx, api.ListServices, &donav1.ListServicesRequest{})
-		if err != nil {
-			return nil, fmt.Errorf("services: %w", err)
-		}
-		services = reply.GetServices()
-	}
-	var rules []ingress.Rule
-	for n, name := range services {
-		if n > 0 && !sleep(ctx, readPause) {
-			return nil, ctx.Err()
-		}
-		reply, err := ask(ctx, api.GetStatus, &donav1.GetStatusRequest{Service: name})
-		if status.Code(err) == codes.NotFound {
-			continue // not there yet, or gone since
-		}
-		if err != nil {
-			return nil, fmt.Errorf("ingress rules of %s: %w", name, err)
-		}
-		for _, r := range reply.GetIngresses() {
-			rules = append(rules, ingress.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()})
-		}
-	}
-	return rules, nil
-}
-
-// ServeHTTP answers 404 when no rule matches, 400 for a path with . or ..
-// segments, 503 when no endpoint may or can serve, and 502 when the endpoint that
-// was picked does not answer.
+// ServeHTTP forwards a request. It responds 404 if no rule matches, 400, 408 or 413
+// to an invalid request, 503 if no endpoint is eligible, 502 if the endpoint fails
+// and 504 if it times out. A gRPC client gets the corresponding gRPC status.
 func (i *Ingress) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	table := i.table.Load()
-	if table == nil {
-		unavailable(w)
-		return
-	}
-	if dotted(r.URL.Path) {
-		// The endpoint might read it as another path than the rules do.
-		http.Error(w, "the path has . or .. segments", http.StatusBadRequest)
-		return
-	}
-	rule, found := table.Resolve(r.Host, r.URL.Path)
-	if !found {
-		http.Error(w, "nothing is served here", http.StatusNotFound)
-		return
-	}
-	h := &hop{service: i.client.Service(rule.Service)}
-	if i.config.Request != nil {
-		h.request = i.config.Request(r)
-	}
-	h.request.IngressRegions = rule.AllowedRegions
-	i.proxy.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), hopKey{}, h)))
+	i.Forward(w, r, &IngressResult{})
 }
 
-func ask[Q, R, O any](ctx context.Context, rpc func(context.Context, Q, ...O) (R, error), request Q) (R, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	return rpc(ctx, request)
+// Forward is ServeHTTP that also fills in result. Like httputil.ReverseProxy, it
+// panics with http.ErrAbortHandler if a response breaks off, so read result in a
+// deferred call.
+func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *IngressResult) {
+	upstream, regions, rejected := i.route(r)
+	if rejected != nil {
+		rejected.write(w, r, result)
+		return
+	}
+	result.Service = upstream.service.name
+	x := &exchange{
+		hop:      hop{service: upstream.service, timeout: i.config.Timeout, failure: i.config.Failure, inbound: w},
+		upstream: upstream, result: result,
+	}
+	if i.config.Request != nil {
+		x.hop.request = i.config.Request(r)
+	}
+	if i.only == nil {
+		x.hop.request.IngressRegions = regions
+	}
+	i.proxy.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x)))
+}
+
+func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, _ *ingressReply) {
+	routes := i.routes.Load()
+	switch {
+	case r.Method == http.MethodConnect, r.URL.Opaque != "":
+		return nil, nil, replyBadRequest
+	case i.only != nil:
+		return i.only, nil, nil
+	case routes == nil:
+		return nil, nil, replyNoEndpoint
+	case dotted(r.URL.Path): // the endpoint might resolve it differently from the rules
+		return nil, nil, replyDotSegments
+	}
+	rule, found := routes.table.Resolve(r.Host, r.URL.Path)
+	if !found {
+		return nil, nil, replyNoRoute
+	}
+	return routes.upstreams[rule.Service], rule.AllowedRegions, nil
 }
 
 func dotted(path string) bool {
@@ -226,34 +170,35 @@ func dotted(path string) bool {
 	return false
 }
 
-func unavailable(w http.ResponseWriter) {
-	w.Header().Set("Retry-After", "1")
-	http.Error(w, "no endpoint can serve this now", http.StatusServiceUnavailable)
-}
-
-type hopKey struct{}
-
-func rewrite(p *httputil.ProxyRequest) {
-	p.Out.URL.Scheme = "http"
+func (i *Ingress) rewrite(p *httputil.ProxyRequest) {
+	p.Out.URL.Scheme = exchangeOf(p.In).upstream.scheme
 	p.Out.Host = p.In.Host
 	p.SetXForwarded()
-}
-
-// failed answers what the transport could not bring anywhere. It tells nothing of
-// services, regions and endpoints to the outside.
-func failed(w http.ResponseWriter, _ *http.Request, err error) {
-	var denied *DeniedError
-	var out *UnavailableError
-	if errors.As(err, &denied) || errors.As(err, &out) || errors.Is(err, ErrNoData) {
-		unavailable(w)
-		return
+	// The reverse proxy disables Close on the request body. An HTTP/2 transport needs
+	// it to end a stream whose client is not sending, or the response hangs.
+	if p.In.ProtoMajor == 2 && p.Out.Body != nil {
+		p.Out.Body = p.In.Body
 	}
-	http.Error(w, "the endpoint does not answer", http.StatusBadGateway)
+	// After an h2c upgrade, further requests would bypass routing and accounting.
+	if strings.Contains(strings.ToLower(p.Out.Header.Get("Upgrade")), "h2c") {
+		p.Out.Header.Del("Upgrade")
+		p.Out.Header.Del("Connection")
+	}
+	if i.config.Rewrite != nil {
+		i.config.Rewrite(p)
+	}
 }
 
-// hops sends each request on by what ServeHTTP decided it needs.
-type hops struct{ base http.RoundTripper }
+type copyBuffer [32 << 10]byte
 
-func (t hops) RoundTrip(req *http.Request) (*http.Response, error) {
-	return req.Context().Value(hopKey{}).(*hop).send(t.base, req)
+// copyBuffers is an httputil.BufferPool.
+type copyBuffers struct{ pool sync.Pool }
+
+func (c *copyBuffers) Get() []byte {
+	if b, ok := c.pool.Get().(*copyBuffer); ok {
+		return b[:]
+	}
+	return new(copyBuffer)[:]
 }
+
+func (c *copyBuffers) Put(b []byte) { c.pool.Put((*copyBuffer)(b)) }

@@ -138,7 +138,7 @@ func TestIngressRoutes(t *testing.T) {
 		{"http://shop.example.com/mars", "no endpoint can serve", 503},
 		{"http://shop.example.com/eu/../us", "segments", 400},
 		{"http://shop.example.com/eu/%2e%2e/us", "segments", 400},
-		{"http://other.example.com/", "nothing is served", 404},
+		{"http://other.example.com/", "no route matches", 404},
 	} {
 		code, text := get(i, http.MethodGet, c.url, "")
 		if code != c.code || !strings.HasPrefix(text, c.want) && !strings.Contains(text, c.want) {

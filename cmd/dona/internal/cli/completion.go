@@ -112,9 +112,9 @@ func (a *app) completeEach(cmd *cobra.Command) {
 	flag := func(f *pflag.Flag) {
 		complete := a.flagOffer(cmd.Name(), f.Name).words
 		switch f.Name {
-		case "file", "analysis-file", "dona-host":
+		case "file", "analysis-file", "dona-host", "tls-cert", "tls-key", "upstream-ca", "access-log":
 			complete = files
-		case "data-dir", "plugin-dir":
+		case "data-dir", "plugin-dir", "cache-dir":
 			complete = directories
 		}
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, complete) // of a flag that is there, once

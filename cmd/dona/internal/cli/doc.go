@@ -90,7 +90,7 @@ func (a *app) root() *cobra.Command {
 	root := group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		a.statusCommand(), a.servicesCommand(), a.rolloutCommand(), a.flagCommand(), a.policyCommand(),
 		a.registerCommand(),
-		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.shareCommand(), a.poolCommand(),
+		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.proxyCommand(), a.shareCommand(), a.poolCommand(),
 		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
 

@@ -183,21 +183,29 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 	if kept, err := d.Load(s.GetService()); err == nil && kept.Snapshot.Version() > s.GetVersion() {
 		return nil
 	}
+	if err := d.replace(s.GetService(), b); err != nil {
+		return fmt.Errorf("save snapshot: %w", err)
+	}
+	return nil
+}
+
+// replace writes a file atomically.
+func (d *Dir) replace(name string, b []byte) error {
 	// CreateTemp makes the file 0600; a service name has no dot, so no clash.
-	f, err := os.CreateTemp(d.Path, "."+s.GetService()+".*")
+	f, err := os.CreateTemp(d.Path, "."+name+".*")
 	if err != nil {
-		return fmt.Errorf("keep snapshot: %w", err)
+		return err
 	}
 	_, err = f.Write(b)
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
 	if err == nil {
-		err = os.Rename(f.Name(), filepath.Join(d.Path, s.GetService()))
+		err = os.Rename(f.Name(), filepath.Join(d.Path, name))
 	}
 	if err != nil {
 		os.Remove(f.Name())
-		return fmt.Errorf("keep snapshot: %w", err)
+		return err
 	}
 	return nil
 }

@@ -1,0 +1,159 @@
+package proxy
+
+import (
+	"bufio"
+	"cmp"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+)
+
+// statusClientClosed is logged, as by nginx, when the client left before a response.
+const statusClientClosed = 499
+
+func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
+	s.inFlight.Add(1)
+	w := &response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingress.IsGRPC(r)}
+	defer w.finish()
+	// A gRPC stream may be quiet for long and has no meaningful total size.
+	if r.ContentLength != 0 && !w.grpc {
+		w.upload = &upload{body: r.Body, control: http.NewResponseController(rw), timeout: s.config.ClientTimeout}
+		r = r.WithContext(r.Context()) // a copy: net/http inspects the original body
+		r.Body = w.upload
+		if limit := s.config.MaxBodyBytes; limit > 0 && r.ContentLength > limit {
+			w.rejectTooLarge()
+			return
+		} else if limit > 0 {
+			r.Body = http.MaxBytesReader(nil, r.Body, limit)
+		}
+	}
+	s.ingress.Forward(w, r, &w.result)
+	w.complete = true
+}
+
+// response is the ResponseWriter of one request. It records what was sent.
+type response struct {
+	http.ResponseWriter
+	server  *Server
+	request *http.Request
+	upload  *upload // nil without a request body, and for gRPC
+	grpc    bool
+	start   time.Time
+
+	result   dona.IngressResult
+	status   int
+	bytes    int64
+	complete bool // the handler was not aborted
+}
+
+func (w *response) rejectTooLarge() {
+	const text = "request body too large\n"
+	w.result.Service, w.result.Reason, w.complete = w.server.config.Ingress.Service, "body_too_large", true
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+	w.WriteHeader(http.StatusRequestEntityTooLarge)
+	_, _ = io.WriteString(w, text)
+}
+
+func (w *response) WriteHeader(status int) {
+	if status >= http.StatusOK {
+		w.status = status
+		if w.result.Reason == "client_closed" {
+			w.status = statusClientClosed
+		}
+		h := w.Header()
+		if _, set := h["Content-Type"]; !set {
+			h["Content-Type"] = nil // prevents content sniffing
+		}
+		// On a connection that it will reuse, net/http discards the rest of the request
+		// body before it responds, which would corrupt a bidirectional stream.
+		if w.request.ProtoMajor == 1 && (w.uploading() || w.server.stopping.Load()) {
+			h.Set("Connection", "close")
+		}
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *response) uploading() bool { return w.upload != nil && !w.upload.complete.Load() }
+
+func (w *response) Write(p []byte) (int, error) {
+	w.limitWrite(true)
+	n, err := w.ResponseWriter.Write(p)
+	w.limitWrite(false)
+	w.bytes += int64(n)
+	return n, err
+}
+
+func (w *response) FlushError() error {
+	w.limitWrite(true)
+	defer w.limitWrite(false)
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+// limitWrite sets or clears the write deadline of an HTTP/2 stream, which flow
+// control can block even though its connection is writable.
+func (w *response) limitWrite(on bool) {
+	if w.request.ProtoMajor != 2 {
+		return
+	}
+	var deadline time.Time
+	if on {
+		deadline = time.Now().Add(w.server.config.ClientTimeout)
+	}
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline)
+}
+
+func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if err == nil {
+		w.status = http.StatusSwitchingProtocols
+	}
+	return conn, buffered, err
+}
+
+// grpcStatus returns the name of the gRPC status, or "" for plain HTTP.
+func (w *response) grpcStatus() string {
+	if !w.grpc {
+		return ""
+	}
+	h := w.Header()
+	code, err := strconv.ParseUint(cmp.Or(h.Get("Grpc-Status"), h.Get(http.TrailerPrefix+"Grpc-Status")), 10, 32)
+	if err != nil || codes.Code(code) > codes.Unauthenticated {
+		return codes.Unknown.String()
+	}
+	return codes.Code(code).String()
+}
+
+// finish also runs when the ingress aborts the handler.
+func (w *response) finish() {
+	s, result := w.server, &w.result
+	defer s.inFlight.Add(-1)
+	if !w.complete && result.Reason == "" {
+		result.Reason = "client_closed" // a write failed
+	}
+	elapsed := time.Since(w.start)
+	s.metrics.observe(w, elapsed)
+	if s.accessLog != nil {
+		s.accessLog.add(w, elapsed)
+	}
+	switch result.Reason {
+	case "no_endpoint", "upstream_timeout", "upstream_error":
+		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err)
+	}
+	w.limitWrite(true) // for the data that is still buffered
+	if w.upload != nil {
+		w.upload.detach()
+		if w.request.ProtoMajor == 1 && w.uploading() && w.status != http.StatusSwitchingProtocols {
+			w.upload.discard()
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// readyWait is how long a readiness check waits for the routing configuration.
+const readyWait = 200 * time.Millisecond
+
+// metrics have no label whose value a client can choose.
+type metrics struct {
+	registry             *prometheus.Registry
+	requests, errors     *prometheus.CounterVec
+	duration             *prometheus.HistogramVec
+	connections          prometheus.Gauge
+	rejected, logDropped prometheus.Counter
+}
+
+func newMetrics(s *Server) *metrics {
+	m := &metrics{registry: prometheus.NewRegistry()}
+	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	add := promauto.With(m.registry)
+	m.requests = add.NewCounterVec(prometheus.CounterOpts{
+		Name: "dona_proxy_requests_total", Help: "Finished requests, by HTTP or gRPC status.",
+	}, []string{"service", "variant", "code"})
+	m.errors = add.NewCounterVec(prometheus.CounterOpts{
+		Name: "dona_proxy_errors_total", Help: "Requests that the proxy rejected or could not complete.",
+	}, []string{"service", "reason"})
+	m.duration = add.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "dona_proxy_request_duration_seconds", Help: "Time from the request headers to the end of the response.",
+		Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
+	}, []string{"service", "variant"})
+	m.connections = add.NewGauge(prometheus.GaugeOpts{
+		Name: "dona_proxy_connections", Help: "Open client connections.",
+	})
+	m.rejected = add.NewCounter(prometheus.CounterOpts{
+		Name: "dona_proxy_connections_rejected_total", Help: "Connections closed because of the connection limit.",
+	})
+	m.logDropped = add.NewCounter(prometheus.CounterOpts{
+		Name: "dona_proxy_access_log_dropped_total", Help: "Access log lines lost because the output was blocked or failed.",
+	})
+	add.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "dona_proxy_requests_in_flight", Help: "Requests and streams in flight.",
+	}, func() float64 { return float64(s.inFlight.Load()) })
+	add.NewCounterFunc(prometheus.CounterOpts{
+		Name: "dona_proxy_reports_dropped_total", Help: "Call outcomes and other report items that did not reach a host.",
+	}, func() float64 { return float64(s.client.Stats().Dropped) })
+	add.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "dona_proxy_config_stale", Help: "1 while the routing configuration cannot be updated from a host.",
+	}, func() float64 {
+		if s.stale() {
+			return 1
+		}
+		return 0
+	})
+	return m
+}
+
+func (s *Server) stale() bool {
+	for _, rule := range s.ingress.Table().Rules() {
+		if s.client.Service(rule.Service).Status().Problem != nil {
+			return true
+		}
+	}
+	return s.ingress.Problem() != nil
+}
+
+func (m *metrics) observe(w *response, elapsed time.Duration) {
+	service, variant := w.result.Service, w.result.Endpoint.Variant
+	m.requests.WithLabelValues(service, variant, cmp.Or(w.grpcStatus(), strconv.Itoa(w.status))).Inc()
+	m.duration.WithLabelValues(service, variant).Observe(elapsed.Seconds())
+	if w.result.Reason != "" {
+		m.errors.WithLabelValues(service, w.result.Reason).Inc()
+	}
+}
+
+func (s *Server) adminHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(s.metrics.registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), readyWait)
+		defer cancel()
+		switch {
+		case s.stopping.Load():
+			http.Error(w, "shutting down", http.StatusServiceUnavailable)
+		case s.Ready(ctx) != nil:
+			http.Error(w, "waiting for the routing configuration", http.StatusServiceUnavailable)
+		default:
+			_, _ = io.WriteString(w, "ok\n")
+		}
+	})
+	return mux
+}

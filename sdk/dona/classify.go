@@ -1,0 +1,24 @@
+package dona
+
+import (
+	"cmp"
+	"net/http"
+	"strconv"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+)
+
+// Classify is for Failure functions that override only some statuses. It returns a
+// response's gRPC code or else its HTTP status, and whether that is a failure by default.
+func Classify(resp *http.Response) (status int, failure bool) {
+	if resp.StatusCode != http.StatusOK || !isGRPC(contentType(resp.Header)) {
+		return resp.StatusCode, resp.StatusCode >= http.StatusInternalServerError
+	}
+	code, err := strconv.ParseUint(cmp.Or(resp.Header.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Status")), 10, 31)
+	if err != nil {
+		code = uint64(codes.Unknown)
+	}
+	return int(code), flight.GRPCStatus(codes.Code(code)).Failure
+}

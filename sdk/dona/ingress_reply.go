@@ -1,0 +1,97 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+)
+
+// ingressReply is an error response of the ingress itself. Its text is constant, so
+// that outside clients learn nothing about services, regions or endpoints.
+type ingressReply struct {
+	status       int
+	code         codes.Code
+	reason, text string
+}
+
+var (
+	replyNoRoute       = &ingressReply{http.StatusNotFound, codes.Unimplemented, "no_route", "no route matches this request"}
+	replyBadRequest    = &ingressReply{http.StatusBadRequest, codes.InvalidArgument, "bad_request", "invalid request"}
+	replyDotSegments   = &ingressReply{http.StatusBadRequest, codes.InvalidArgument, "bad_request", "the path must not contain . or .. segments"}
+	replyTooLarge      = &ingressReply{http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "body_too_large", "request body too large"}
+	replyClientTimeout = &ingressReply{http.StatusRequestTimeout, codes.DeadlineExceeded, "client_timeout", "timed out reading the request body"}
+	replyClientClosed  = &ingressReply{http.StatusBadGateway, codes.Canceled, "client_closed", "request cancelled"}
+	replyNoEndpoint    = &ingressReply{http.StatusServiceUnavailable, codes.Unavailable, "no_endpoint", "no endpoint can serve this request"}
+	replyWithdrawn     = &ingressReply{http.StatusServiceUnavailable, codes.Unavailable, "variant_withdrawn", "stream closed; reconnect"}
+	replyTimeout       = &ingressReply{http.StatusGatewayTimeout, codes.DeadlineExceeded, "upstream_timeout", "upstream request timed out"}
+	replyUpstreamError = &ingressReply{http.StatusBadGateway, codes.Unavailable, "upstream_error", "upstream request failed"}
+)
+
+func replyTo(r *http.Request, err error) *ingressReply {
+	var denied *DeniedError
+	var unavailable *UnavailableError
+	var tooLarge *http.MaxBytesError
+	var invalid *RequestError
+	switch {
+	case errors.As(err, &tooLarge):
+		return replyTooLarge
+	case errors.As(err, &invalid) && (errors.Is(invalid, ErrUploadStalled) || errors.Is(invalid, os.ErrDeadlineExceeded)):
+		return replyClientTimeout
+	case invalid != nil, errors.Is(err, ErrUnit):
+		return replyBadRequest
+	case errors.Is(err, ErrUpstreamTimeout), errors.Is(r.Context().Err(), context.DeadlineExceeded):
+		return replyTimeout
+	case errors.Is(err, ErrVariantWithdrawn):
+		return replyWithdrawn
+	case r.Context().Err() != nil:
+		return replyClientClosed
+	case errors.As(err, &denied), errors.As(err, &unavailable), errors.Is(err, ErrNoData):
+		return replyNoEndpoint
+	}
+	return replyUpstreamError
+}
+
+// forwardingFailed is the error handler of the reverse proxy.
+func forwardingFailed(w http.ResponseWriter, r *http.Request, err error) {
+	x := exchangeOf(r)
+	if x.body != nil {
+		_ = x.body.Close() // the reverse proxy leaves a failed protocol upgrade open
+	}
+	reply := replyTo(r, err)
+	if x.request == nil { // rejected before the transport was called
+		reply = replyBadRequest
+	}
+	x.result.Err = err
+	reply.write(w, r, x.result)
+}
+
+func (e *ingressReply) write(w http.ResponseWriter, r *http.Request, result *IngressResult) {
+	result.Reason = e.reason
+	h := w.Header()
+	if ingress.IsGRPC(r) {
+		h.Set("Content-Type", "application/grpc")
+		e.setGRPCStatus(h)
+		w.WriteHeader(http.StatusOK)
+		return
+	}
+	if e.status == http.StatusServiceUnavailable {
+		h.Set("Retry-After", "1")
+	}
+	h.Set("Content-Type", "text/plain; charset=utf-8")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Content-Length", strconv.Itoa(len(e.text)+1))
+	w.WriteHeader(e.status)
+	_, _ = io.WriteString(w, e.text+"\n")
+}
+
+func (e *ingressReply) setGRPCStatus(h http.Header) {
+	h.Set("Grpc-Status", strconv.Itoa(int(e.code)))
+	h.Set("Grpc-Message", e.text)
+}

@@ -1,0 +1,236 @@
+package dona
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/sdk/internal/backoff"
+	"github.com/dodona-project/dodona/sdk/internal/hosts"
+)
+
+const (
+	defaultRefresh = 5 * time.Second
+	minRefresh     = 100 * time.Millisecond
+	readTimeout    = 10 * time.Second      // for one status
+	readPause      = 20 * time.Millisecond // between two, so that many services do not flood a host
+)
+
+// ingressRoutes is an immutable rule table with the upstream of each of its services.
+type ingressRoutes struct {
+	table     *ingress.Table
+	upstreams map[string]*ingressUpstream
+}
+
+// Ready waits until the rules were read for the first time or, with
+// IngressConfig.Service, until that service is ready.
+func (i *Ingress) Ready(ctx context.Context) error {
+	if i.only != nil {
+		return i.only.service.Ready(ctx)
+	}
+	if i.routes.Load() != nil && i.client.ctx.Err() == nil {
+		return nil
+	}
+	select {
+	case <-i.ready:
+		return nil
+	case <-ctx.Done():
+		err := fmt.Errorf("wait for the ingress rules: %w", context.Cause(ctx))
+		if problem := i.Problem(); problem != nil {
+			err = fmt.Errorf("%w: %w", err, problem)
+		}
+		return err
+	case <-i.client.ctx.Done():
+		return ErrClosed
+	}
+}
+
+// Table returns the rules in use; without any before Ready.
+func (i *Ingress) Table() *ingress.Table {
+	if r := i.routes.Load(); r != nil {
+		return r.table
+	}
+	return &ingress.Table{}
+}
+
+// Problem says why the rules could not be read the last time, or which of them
+// are wrong; nil when all is well. Requests go on by the last rules that were
+// read.
+func (i *Ingress) Problem() error {
+	if i.only != nil {
+		return i.only.service.Status().Problem
+	}
+	if err := i.problem.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// follow keeps the rules up to date until ctx ends.
+func (i *Ingress) follow(ctx context.Context) {
+	c := i.client
+	i.loadCached()
+	retry := backoff.Backoff{Random: c.opts.random}
+	for avoid := hosts.None; ; {
+		h := c.next(avoid)
+		err := i.watch(ctx, h, func(rules []*donav1.Ingress) {
+			retry.Applied()
+			c.note(h, nil)
+			i.setProblem(h, i.use(rules))
+			i.saveCached(rules)
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		wait := i.config.Refresh
+		if avoid = hosts.None; err != nil {
+			c.note(h, err)
+			i.setProblem(h, err)
+			avoid, wait = h.place, min(wait, retry.Next(c.another(h)))
+		}
+		if !sleep(ctx, wait) {
+			return
+		}
+	}
+}
+
+// watch applies each list of rules that h sends, until the stream fails. If h does
+// not implement WatchIngress, it polls once instead.
+func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingress)) error {
+	api, err := i.client.api(ctx, h)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
+	defer late.Stop()
+	leave := i.client.stay(h, cancel)
+	defer leave()
+
+	o := i.client.opts
+	stream, err := api.WatchIngress(ctx, &donav1.WatchIngressRequest{CallerService: o.callerService, CallerRegion: o.callerRegion})
+	for err == nil {
+		var list *donav1.IngressRules
+		list, err = stream.Recv()
+		late.Stop()
+		if err == nil {
+			apply(list.GetRules())
+		}
+	}
+	if status.Code(err) != codes.Unimplemented {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	rules, err := i.poll(ctx, api)
+	if status.Code(err) == codes.PermissionDenied {
+		return fmt.Errorf("upgrade the host: this version shows ingress rules only to an admin identity: %w", err)
+	}
+	if err == nil {
+		apply(rules)
+	}
+	return err
+}
+
+func (i *Ingress) setProblem(h *host, err error) {
+	if err != nil {
+		err = fmt.Errorf("host %s: %w", h.address, err)
+		if last := i.Problem(); last == nil || last.Error() != err.Error() {
+			i.client.opts.log.Warn("could not load all ingress rules", "host", h.address, "error", err)
+		}
+	}
+	i.problem.Store(&err)
+}
+
+// use routes by the valid rules and starts to watch their services. The error lists
+// the invalid rules.
+func (i *Ingress) use(list []*donav1.Ingress) error {
+	var rules []ingress.Rule
+	for _, r := range list {
+		if len(i.config.Services) == 0 || slices.Contains(i.config.Services, r.GetService()) {
+			rules = append(rules, ingress.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()})
+		}
+	}
+	table, err := ingress.New(rules)
+	previous := cmp.Or(i.routes.Load(), &ingressRoutes{})
+	next := &ingressRoutes{table: table, upstreams: map[string]*ingressUpstream{}}
+	for _, r := range table.Rules() {
+		u := cmp.Or(next.upstreams[r.Service], previous.upstreams[r.Service])
+		if u == nil {
+			u = i.newUpstream(r.Service)
+		}
+		next.upstreams[r.Service] = u
+	}
+	if i.routes.Swap(next) == nil {
+		close(i.ready)
+	}
+	return err
+}
+
+// cacheScope separates ingresses that share a cache but see different rules.
+func (i *Ingress) cacheScope() string {
+	return fmt.Sprintf("%q %q %q", i.client.opts.callerService, i.client.opts.callerRegion, i.config.Services)
+}
+
+func (i *Ingress) loadCached() {
+	if i.client.cache == nil {
+		return
+	}
+	rules, err := i.client.cache.LoadIngress(i.cacheScope())
+	if err == nil {
+		err = i.use(rules)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		i.client.opts.log.Warn("ignoring invalid cached ingress rules", "error", err)
+	}
+}
+
+func (i *Ingress) saveCached(rules []*donav1.Ingress) {
+	if i.client.cache == nil {
+		return
+	}
+	if err := i.client.cache.SaveIngress(i.cacheScope(), rules); err != nil {
+		i.client.opts.log.Warn("could not cache the ingress rules", "error", err)
+	}
+}
+
+// poll reads the rules from a host without WatchIngress. It needs the admin role.
+func (i *Ingress) poll(ctx context.Context, api donav1.ControlPlaneClient) ([]*donav1.Ingress, error) {
+	services := i.config.Services
+	if len(services) == 0 {
+		reply, err := ask(ctx, api.ListServices, &donav1.ListServicesRequest{})
+		if err != nil {
+			return nil, fmt.Errorf("services: %w", err)
+		}
+		services = reply.GetServices()
+	}
+	var rules []*donav1.Ingress
+	for n, name := range services {
+		if n > 0 && !sleep(ctx, readPause) {
+			return nil, ctx.Err()
+		}
+		reply, err := ask(ctx, api.GetStatus, &donav1.GetStatusRequest{Service: name})
+		if status.Code(err) == codes.NotFound {
+			continue // not there yet, or gone since
+		}
+		if err != nil {
+			return nil, fmt.Errorf("ingress rules of %s: %w", name, err)
+		}
+		rules = append(rules, reply.GetIngresses()...)
+	}
+	return rules, nil
+}
+
+func ask[Q, R, O any](ctx context.Context, rpc func(context.Context, Q, ...O) (R, error), request Q) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	return rpc(ctx, request)
+}
