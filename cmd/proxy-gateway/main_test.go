@@ -572,8 +572,8 @@ func TestSettings(t *testing.T) {
 		{"no instance", plain, id[:6], nil, startup.ExitUsage, "PROXY_POOL_INSTANCE_ID"},
 		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is required"},
 		{"no worker, and no TLS", "", id[:4], nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
-		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id is "w:1"`},
-		{"a zone that is none", plain, append(id[:8:8], "-zone", "a b"), nil, startup.ExitUsage, `-zone is "a b"`},
+		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "w:1"`},
+		{"a zone that is none", plain, append(id[:8:8], "-zone", "a b"), nil, startup.ExitUsage, `-zone must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "a b"`},
 		{"one address for two", plain, append(id[:8:8], "-listen", "127.0.0.1:1", "-admin-listen", "127.0.0.1:1"), nil, startup.ExitUsage, "-admin-listen and -listen must differ, both are 127.0.0.1:1"},
 		{"unknown flag", plain, []string{"-nonsense"}, nil, startup.ExitUsage, "nonsense"},
 		{"an argument", plain, []string{"start"}, nil, startup.ExitUsage, `unexpected argument "start"`},
@@ -606,7 +606,7 @@ func TestSettings(t *testing.T) {
 			if c.name == "many errors" {
 				for _, want := range []string{
 					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: anybody, clients, limits, listen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
-					":4:24: gateway.limits.idle: is there a second time", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is missing",
+					":4:24: gateway.limits.idle: is specified twice", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is required",
 					"gateway.clients[1].name: must be 1 to 128 bytes without a colon, got \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
 				} {
 					if !strings.Contains(errs.String(), want) {

@@ -120,7 +120,7 @@ func TestBounds(t *testing.T) {
 		}
 		if _, err := Parse("f", b.document(b.n+1)); err == nil {
 			t.Errorf("%s: %d is taken", b.name, b.n+1)
-		} else if !strings.Contains(err.Error(), "allowed") {
+		} else if text := err.Error(); !strings.Contains(text, "allowed") && !strings.Contains(text, fmt.Sprint("maximum ", b.n)) {
 			t.Errorf("%s: %d: the error does not say what is allowed: %v", b.name, b.n+1, err)
 		}
 	}
