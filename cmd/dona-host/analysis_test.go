@@ -165,8 +165,8 @@ func TestProviders(t *testing.T) {
 func TestProviderMisbehaves(t *testing.T) {
 	t.Parallel()
 	for mood, reason := range map[string]string{
-		"silent":                  "unreachable: no answer in time",
-		"late":                    "unreachable: no answer in time",
+		"silent":                  "unreachable: request timed out",
+		"late":                    "unreachable: request timed out",
 		"pass for another step":   "another step",
 		"breach for another step": "another step",
 		"contradictory":           "contradictory",

@@ -333,7 +333,7 @@ func TestRedisDiskFull(t *testing.T) {
 	p := newPairAt(t, "pair", func(int) []string { return []string{"--store", "redis://" + server.Addr} })
 	p.master = func() *redistest.Server { return server }
 	p.start()
-	if d := p.status(0).Durability; !strings.HasPrefix(d, "not durable: appendfsync of the server is everysec") {
+	if d := p.status(0).Durability; !strings.HasPrefix(d, "not durable: appendfsync is everysec") {
 		t.Errorf("durability: %s", d)
 	}
 	c := newCrowd(p)

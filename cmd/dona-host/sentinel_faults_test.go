@@ -159,7 +159,7 @@ func TestFailovers(t *testing.T) {
 		}
 	}
 	count(1)
-	if d := p.status(0).Durability; !strings.HasPrefix(d, "not durable: hard writes wait for 1 of 2 replicas") {
+	if d := p.status(0).Durability; !strings.HasPrefix(d, "not durable: writes wait for 1 of 2 replicas") {
 		t.Errorf("durability with a lower count: %s", d)
 	}
 	c.lives("with a lower count", 0)
@@ -344,7 +344,7 @@ func TestReplicaThatLags(t *testing.T) {
 	p := newPairIn(t, n, 1)
 	p.start()
 	for i := range p.hosts {
-		if d := p.status(i).Durability; !strings.HasPrefix(d, "not durable: hard writes wait for 1 of 2 replicas") {
+		if d := p.status(i).Durability; !strings.HasPrefix(d, "not durable: writes wait for 1 of 2 replicas") {
 			t.Errorf("durability of host %d: %s", i, d)
 		}
 	}

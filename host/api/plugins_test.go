@@ -228,7 +228,7 @@ func TestReloadFails(t *testing.T) {
 		code  codes.Code
 		words string
 	}{
-		{errors.New("reload plugin analysis/prometheus: generation 4 stays: no handshake within 10s; it said: a\nb"), codes.FailedPrecondition, "generation 4 stays: no handshake within 10s; it said: a b"},
+		{errors.New("reload plugin analysis/prometheus: keeping generation 4: no handshake within 10s; it said: a\nb"), codes.FailedPrecondition, "keeping generation 4: no handshake within 10s; it said: a b"},
 		{fmt.Errorf("Describe: %w", status.Error(codes.Unknown, "odd")), codes.FailedPrecondition, "odd"}, // the plugin's code is not ours
 		{fmt.Errorf("plugin analysis/prometheus is quarantined (ended 5 times): %w", plugins.ErrAway), codes.FailedPrecondition, "dona plugin reset analysis/prometheus"},
 		{errors.New(strings.Repeat("é", 2000)), codes.FailedPrecondition, ""},

@@ -177,7 +177,7 @@ func TestBadFiles(t *testing.T) {
 		{"no plugin directory", "dev: true\nplugins:\n  dir: /nonexistent/plugins\n", ":3:8", "plugins.dir", "no such file or directory; create the directory or remove the setting"},
 		{"a file for a plugin directory", "dev: true\nplugins:\n  dir: /dev/null\n", ":3:8", "plugins.dir", "is not a directory"},
 		{"attached to nothing", "dev: true\nplugins:\n  attach: analysis/x\n", ":3:11", "plugins.attach", "KIND/NAME=SOCKET as printed by the plugin"},
-		{"attached by a kind that is none", "dev: true\nplugins:\n  attach: filter/x=/s\n", ":3:11", "plugins.attach", "one of the kinds"},
+		{"attached by a kind that is none", "dev: true\nplugins:\n  attach: filter/x=/s\n", ":3:11", "plugins.attach", "KIND is one of"},
 		{"attached twice", "dev: true\nplugins:\n  attach: probe/x=/s,probe/x=/t\n", ":3:11", "plugins.attach", "specifies probe/x twice"},
 		{"a message's bytes", "dev: true\ncontrolPlane: {maxMessageBytes: 65535}\n", ":2:33", "controlPlane.maxMessageBytes", "between 65536 and 4194304"},
 		{"streams", "dev: true\ncontrolPlane: {maxConcurrentStreams: 7}\n", ":2:38", "controlPlane.maxConcurrentStreams", "between 8 and 100000"},

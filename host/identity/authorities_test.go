@@ -236,7 +236,7 @@ func TestMinTTL(t *testing.T) {
 		t.Errorf("ten years before its end the alarms are %q", a)
 	}
 	wall = end.Add(-identity.Margin - o.MinTTL)
-	if a := i.Alarms(); len(a) != 1 || !strings.Contains(a[0], "ends at "+end.UTC().Format(time.RFC3339)) {
+	if a := i.Alarms(); len(a) != 1 || !strings.Contains(a[0], "expires at "+end.UTC().Format(time.RFC3339)) {
 		t.Errorf("the alarms are %q", a)
 	}
 	if s := renew(t, i); !s.Expires.Equal(end.Add(-identity.Margin)) {

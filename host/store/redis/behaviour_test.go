@@ -481,7 +481,7 @@ func TestReasons(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				expect(t, s.Update(ctx, store.Hard, func(tx store.Tx) error {
-					if err := fn(tx); err != nil && strings.Contains(err.Error(), "runs again") {
+					if err := fn(tx); err != nil && strings.Contains(err.Error(), "retry the transaction") {
 						return err
 					}
 					return nil

@@ -364,7 +364,7 @@ func TestLaggingReplica(t *testing.T) {
 	g := redistest.StartGroup(t, 2, time.Second, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 1, 2)
 	s := hosts[0]
-	if d := s.Info().Durability; !strings.HasPrefix(d, "not durable: hard writes wait for 1 of 2 replicas") {
+	if d := s.Info().Durability; !strings.HasPrefix(d, "not durable: writes wait for 1 of 2 replicas") {
 		t.Errorf("durability: %s", d)
 	}
 	must(t, put(s, store.Hard, "k", "old"))

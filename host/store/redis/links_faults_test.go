@@ -487,7 +487,7 @@ func TestTunnel(t *testing.T) {
 			})
 		}
 	})
-	redistest.Await(t, "a proxy without TLS is refused", func() bool { return strings.Contains(state(s), "does not speak TLS") })
+	redistest.Await(t, "a proxy without TLS is refused", func() bool { return strings.Contains(state(s), "is not using TLS") })
 	must(t, l.Close())
 	wg.Wait()
 	told.Range(func(first, _ any) bool {

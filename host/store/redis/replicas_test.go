@@ -63,7 +63,7 @@ func TestUnconfirmed(t *testing.T) {
 	}
 
 	replica.Kill()
-	redistest.Await(t, "the missing replica is seen", func() bool { return strings.Contains(state(s), "they wait for 1 replicas, 0 are connected") })
+	redistest.Await(t, "the missing replica is seen", func() bool { return strings.Contains(state(s), "they require 1 replicas, 0 are connected") })
 	begin := time.Now()
 	if err := put(s, store.Hard, "k", "newer"); !errors.Is(err, store.ErrUnavailable) || !strings.Contains(err.Error(), "store.redis.replicas") {
 		t.Errorf("a hard write without a replica: %v", err)

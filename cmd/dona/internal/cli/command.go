@@ -19,7 +19,7 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	g.AddCommand(commands...)
 	g.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return usage("%s wants a command; see %s --help", cmd.CommandPath(), cmd.CommandPath())
+			return usage("%s requires a command; see %s --help", cmd.CommandPath(), cmd.CommandPath())
 		}
 		return noCommand(cmd, args[0])
 	}
@@ -51,7 +51,7 @@ func (a *app) refuseHelp(root *cobra.Command) {
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND...]",
-		Short: "Show the help of a command, as --help does",
+		Short: "Show help for a command",
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			named, left, err := cmd.Root().Find(args)
@@ -78,7 +78,7 @@ func helpCommand() *cobra.Command {
 func positional(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != len(names) {
-			return usage("%s wants %s, got %d; see %s --help", cmd.CommandPath(), wanted(names), len(args), cmd.CommandPath())
+			return usage("%s requires %s, got %d; see %s --help", cmd.CommandPath(), wanted(names), len(args), cmd.CommandPath())
 		}
 		for i, name := range names {
 			if err := checkArgument(name, args[i]); err != nil {
@@ -130,27 +130,27 @@ func flagError(err error) string {
 	var empty *pflag.ValueRequiredError
 	switch {
 	case errors.As(err, &empty):
-		return "--" + empty.GetFlag().Name + " wants a value"
+		return "--" + empty.GetFlag().Name + " requires a value"
 	case !errors.As(err, &bad):
 		return err.Error()
 	case errors.Is(err, errTwice):
 		return "--" + bad.GetFlag().Name + " " + errTwice.Error()
 	}
-	why := bad.Unwrap().Error()
+	why := "is invalid: " + bad.Unwrap().Error()
 	switch bad.GetFlag().Value.Type() {
 	case "bool":
-		why = "allowed are true and false"
+		why = "must be true or false"
 	case "duration":
-		why = "allowed are durations with a unit, such as 500ms, 30s or 5m"
+		why = "must be a duration with a unit, such as 500ms, 30s or 5m"
 	case "int":
-		why = "allowed are whole numbers"
+		why = "must be an integer"
 	case "uint", "uint32", "uint64":
-		why = "allowed are whole numbers from 0"
+		why = "must be a non-negative integer"
 		if errors.Is(bad, strconv.ErrRange) {
-			why = "it is too large"
+			why = "is too large"
 		}
 	}
-	return fmt.Sprintf("--%s is %s: %s", bad.GetFlag().Name, limits.Quote(bad.GetValue()), why)
+	return fmt.Sprintf("--%s %s, got %s", bad.GetFlag().Name, why, limits.Quote(bad.GetValue()))
 }
 
 func (o *once) Set(text string) error {
