@@ -233,7 +233,7 @@ func TestBlueGreen(t *testing.T) {
 	r := w.release("2", "v2")
 	w.start(deployment(r, blueGreen))
 	w.tick()
-	w.is(donav1.Deployment_STATE_WAITING, "no endpoint of v2 that may serve")
+	w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v2")
 	w.endpoints("v2", "eu", 1)
 	w.tick()
 	w.is(donav1.Deployment_STATE_SUCCEEDED, "v1 is at 0")
@@ -258,7 +258,7 @@ func TestFirstDeployment(t *testing.T) {
 		w := newWorld(t)
 		w.start(deployment(w.release("1", "v1"), strategy))
 		w.tick()
-		w.is(donav1.Deployment_STATE_WAITING, "no endpoint of v1")
+		w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v1")
 		if w.weights() != "" {
 			t.Errorf("the weights are %s", w.weights())
 		}
@@ -303,7 +303,7 @@ func TestResidency(t *testing.T) {
 	w.is(donav1.Deployment_STATE_WAITING, "the residency policy does not allow us")
 	w.start(deployment(w.release("3", "v2"), recreate))
 	w.tick()
-	w.is(donav1.Deployment_STATE_WAITING, "no endpoint of v2 that may serve")
+	w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v2")
 }
 
 // TestCanary follows a rollout to each of its ends.
@@ -337,7 +337,7 @@ func TestCanary(t *testing.T) {
 				w.report("v2", 20, 0)
 				w.tick()
 			}
-		}, donav1.Deployment_STATE_SUCCEEDED, "was promoted: every step served", "v2=100 v1=0", "rollout.promote deployment.end"},
+		}, donav1.Deployment_STATE_SUCCEEDED, "was promoted: all steps completed", "v2=100 v1=0", "rollout.promote deployment.end"},
 		{"rolled back", func(w *world) { w.report("v2", 40, 20); w.tick() }, donav1.Deployment_STATE_ROLLED_BACK, "was rolled back: ", "v2=0 v1=100", "rollout.rollback deployment.end"},
 		{"aborted", func(w *world) { w.control(donav1.ControlRolloutRequest_ACTION_ABORT) }, donav1.Deployment_STATE_FAILED, "was stopped: because", "v2=0 v1=100", "rollout.abort deployment.end"},
 		{"promoted by hand", func(w *world) { w.control(donav1.ControlRolloutRequest_ACTION_PROMOTE_ALL) }, donav1.Deployment_STATE_SUCCEEDED, "was promoted: because", "v2=100 v1=0", "rollout.promote deployment.end"},
@@ -407,7 +407,7 @@ func TestCanaryWaitsForItsPlugin(t *testing.T) {
 	w.start(req)
 	w.analyzer.away.Store(true)
 	w.tick()
-	w.is(donav1.Deployment_STATE_WAITING, "it is not running and cannot check the query; try again (1 of 10 s)")
+	w.is(donav1.Deployment_STATE_WAITING, "the plugin is not running and cannot validate the query; try again (1 of 10 s)")
 	w.analyzer.away.Store(false)
 	w.tick()
 	w.is(donav1.Deployment_STATE_RUNNING, "")
@@ -428,7 +428,7 @@ func TestBlockedMeanwhile(t *testing.T) {
 		w.start(deployment(w.release("2", "v2"), strategy))
 		byHand(w)
 		w.tick()
-		w.is(donav1.Deployment_STATE_WAITING, "no endpoint of v2")
+		w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v2")
 		w.endpoints("v2", "eu", 1)
 		w.tick()
 		w.is(donav1.Deployment_STATE_FAILED, "rollout")
@@ -475,7 +475,7 @@ func TestOneAtATime(t *testing.T) {
 	w.clock.advance(time.Second)
 	second := w.start(deployment(r3, canary))
 	list := w.deployments()
-	if len(list) != 2 || list[0].Id != second.Id || list[1].State != donav1.Deployment_STATE_FAILED || !strings.Contains(list[1].Reason, second.Id+" took its place") {
+	if len(list) != 2 || list[0].Id != second.Id || list[1].State != donav1.Deployment_STATE_FAILED || !strings.Contains(list[1].Reason, second.Id+" superseded it") {
 		t.Errorf("the deployments are %v", list)
 	}
 	w.endpoints("v3", "eu", 1)

@@ -49,8 +49,8 @@ func TestStep(t *testing.T) {
 	var (
 		ready    = delivery.Evidence{Holder: "v1"}
 		missing  = delivery.Evidence{Holder: "v1", Missing: []string{"no endpoint of v2 in eu"}}
-		blocked  = delivery.Evidence{Holder: "v1", Blocked: "a rollout is under way"}
-		both     = delivery.Evidence{Holder: "v1", Blocked: "a rollout is under way", Missing: []string{"no endpoint of v2 in eu"}}
+		blocked  = delivery.Evidence{Holder: "v1", Blocked: "a rollout is in progress"}
+		both     = delivery.Evidence{Holder: "v1", Blocked: "a rollout is in progress", Missing: []string{"no endpoint of v2 in eu"}}
 		away     = delivery.Evidence{Holder: "v1", Away: "its plugin is away"}
 		replaced = delivery.Evidence{Replaced: "d2"}
 		none     = delivery.Evidence{Holder: ""}
@@ -71,20 +71,20 @@ func TestStep(t *testing.T) {
 		{"RECREATE ready, nothing served", waiting(recreate), none, delivery.Switch, delivery.Succeeded, "v2=100", "v2"},
 		{"RECREATE not ready", waiting(recreate), missing, delivery.None, delivery.Waiting, "", "no endpoint of v2 in eu"},
 		{"RECREATE not ready, blocked", waiting(recreate), both, delivery.None, delivery.Waiting, "", "no endpoint of v2 in eu"},
-		{"RECREATE blocked", waiting(recreate), blocked, delivery.Finish, delivery.Failed, "", "a rollout is under way"},
+		{"RECREATE blocked", waiting(recreate), blocked, delivery.Finish, delivery.Failed, "", "a rollout is in progress"},
 		{"RECREATE too late", late(waiting(recreate)), missing, delivery.Finish, delivery.Failed, "", "not ready within 10s: no endpoint of v2 in eu"},
 		{"RECREATE ready at the last moment", late(waiting(recreate)), ready, delivery.Switch, delivery.Succeeded, "v2=100", ""},
-		{"RECREATE replaced", waiting(recreate), replaced, delivery.Finish, delivery.Failed, "", "deployment d2 took its place"},
+		{"RECREATE replaced", waiting(recreate), replaced, delivery.Finish, delivery.Failed, "", "deployment d2 superseded it"},
 		{"BLUE_GREEN ready", waiting(blueGreen), ready, delivery.Switch, delivery.Succeeded, "v2=100 v1=0", "v1 is at 0"},
 		{"BLUE_GREEN ready, nothing served", waiting(blueGreen), none, delivery.Switch, delivery.Succeeded, "v2=100", ""},
 		{"BLUE_GREEN ready, it serves already", waiting(blueGreen), delivery.Evidence{Holder: "v2"}, delivery.Switch, delivery.Succeeded, "v2=100", ""},
 		{"BLUE_GREEN not ready", waiting(blueGreen), missing, delivery.None, delivery.Waiting, "", "eu"},
-		{"BLUE_GREEN blocked", waiting(blueGreen), blocked, delivery.Finish, delivery.Failed, "", "under way"},
+		{"BLUE_GREEN blocked", waiting(blueGreen), blocked, delivery.Finish, delivery.Failed, "", "in progress"},
 		{"BLUE_GREEN too late", late(waiting(blueGreen)), missing, delivery.Finish, delivery.Failed, "", "not ready"},
 		{"BLUE_GREEN replaced", waiting(blueGreen), replaced, delivery.Finish, delivery.Failed, "", "d2"},
 		{"CANARY ready", waiting(canary), ready, delivery.Begin, delivery.Running, "", "rollout"},
 		{"CANARY not ready", waiting(canary), missing, delivery.None, delivery.Waiting, "", "eu"},
-		{"CANARY blocked", waiting(canary), blocked, delivery.Finish, delivery.Failed, "", "under way"},
+		{"CANARY blocked", waiting(canary), blocked, delivery.Finish, delivery.Failed, "", "in progress"},
 		{"CANARY, plugin away", waiting(canary), away, delivery.None, delivery.Waiting, "", "its plugin is away"},
 		{"CANARY, plugin away too long", late(waiting(canary)), away, delivery.Finish, delivery.Failed, "", "not ready within 10s: its plugin is away"},
 		{"CANARY too late", late(waiting(canary)), missing, delivery.Finish, delivery.Failed, "", "not ready"},
@@ -93,8 +93,8 @@ func TestStep(t *testing.T) {
 		{"RUNNING, promoted", running(), follows("r1", delivery.Promoted), delivery.Finish, delivery.Succeeded, "", "rollout r1 was promoted: because"},
 		{"RUNNING, rolled back", running(), follows("r1", delivery.Worse), delivery.Finish, delivery.RolledBack, "", "rollout r1 was rolled back: because"},
 		{"RUNNING, stopped", running(), follows("r1", delivery.Stopped), delivery.Finish, delivery.Failed, "", "rollout r1 was stopped: because"},
-		{"RUNNING, another rollout", running(), follows("r2", delivery.NotEnded), delivery.Finish, delivery.Failed, "", "r1 is not the service's newest"},
-		{"RUNNING, another was promoted", running(), follows("r2", delivery.Promoted), delivery.Finish, delivery.Failed, "", "r1 is not the service's newest"},
+		{"RUNNING, another rollout", running(), follows("r2", delivery.NotEnded), delivery.Finish, delivery.Failed, "", "r1 is no longer the service's latest"},
+		{"RUNNING, another was promoted", running(), follows("r2", delivery.Promoted), delivery.Finish, delivery.Failed, "", "r1 is no longer the service's latest"},
 		{"RUNNING, no rollout", running(), follows("", delivery.NotEnded), delivery.Finish, delivery.Failed, "", "r1"},
 		{"RUNNING, endpoints gone", running(), delivery.Evidence{Rollout: "r1", Missing: []string{"x"}, Blocked: "x"}, delivery.None, delivery.Running, "", ""},
 		{"RUNNING, replaced", running(), delivery.Evidence{Rollout: "r1", Replaced: "d2"}, delivery.None, delivery.Running, "", ""},

@@ -148,7 +148,7 @@ func (s State) latencyCheck(e Evidence, name string, limit time.Duration, relati
 	allowed := (100 - percentile) / 100
 	slow := func(h *statev1.Histogram) rate {
 		abandoned := countAbove(h.GetAbandoned(), limit)
-		return rate{countAbove(h.GetCounts(), limit) + abandoned, h.GetRequests() + abandoned}
+		return rate{countAbove(h.GetCounts(), limit) + abandoned, countAbove(h.GetCounts(), 0) + abandoned} // 0 is "not measured"
 	}
 	r := slow(t.Step.Canary)
 	if withLate := r.plus(slow(t.Late.Canary)); withLate.value() > r.value() {
@@ -167,7 +167,7 @@ func (s State) latencyCheck(e Evidence, name string, limit time.Duration, relati
 	case r.value() > allowed:
 		c.Verdict = Missing
 	case r.total == 0 && t.canaryOpen.streams() == 0:
-		return s.waiveAtZero(c.with(Missing, "no completed requests yet"))
+		return s.waiveAtZero(c.with(Missing, "no latency has been reported yet"))
 	default:
 		c = checkRecent(c, t, slow, allowed, what)
 	}

@@ -99,8 +99,11 @@ func countAbove(counts []uint64, d time.Duration) uint64 {
 	return total(counts[min(len(counts), bucketOf(uint64(d.Microseconds()))+1):])
 }
 
+// latencyAt is a percentile of the calls whose latency was measured.
 func latencyAt(h *statev1.Histogram, percentile float64) time.Duration {
-	return time.Duration(quantile(h, percentile/100)) * time.Microsecond
+	measured := &statev1.Histogram{Counts: slices.Clone(h.GetCounts())}
+	clear(measured.Counts[:min(1, len(measured.Counts))])
+	return time.Duration(quantile(measured, percentile/100)) * time.Microsecond
 }
 
 // quantile is the latency that the share q of the calls does not exceed, in

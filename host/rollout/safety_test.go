@@ -242,6 +242,11 @@ func TestIncompleteEvidence(t *testing.T) {
 		r.wait(12)
 		r.want("HOLDING v2=100")
 	})
+	withRig(t, "unmeasured latency does not pass the latency gate", func(r *rig) {
+		r.begin("max_latency_ms:100")
+		r.serve(12, behaviour{latency: -5 * time.Millisecond}, behaviour{})
+		r.want("HOLDING v2=25 v1=75")
+	})
 	withRig(t, "turning bad late", func(r *rig) {
 		r.begin("")
 		r.report("v2", 72_000, 0, r.snapshot().Version)

@@ -83,18 +83,18 @@ func checkGates(req *donav1.StartRolloutRequest) error {
 	return checkStatuses("failure_statuses", req.GetFailureStatuses(), classifierOf(req).success)
 }
 
-func checkStatuses(field string, statuses []string, overridden []statusRange) error {
+func checkStatuses(field string, statuses []string, overridden []limits.StatusRange) error {
 	if len(statuses) > maxStatuses {
 		return refusal.Field(field, "must have at most %d entries, got %d", maxStatuses, len(statuses))
 	}
 	for i, text := range statuses {
 		at := fmt.Sprintf("%s[%d]", field, i)
-		r, ok := parseStatus(text)
+		r, ok := limits.ParseStatus(text)
 		if !ok || len(text) > limits.CodeLen {
 			return refusal.Field(at, "must be an HTTP status (404, 4xx, 400-403) or a gRPC code (NOT_FOUND), got %s", limits.Quote(text))
 		}
 		for _, o := range overridden {
-			if o.low <= r.low && r.high <= o.high {
+			if o.Low <= r.Low && r.High <= o.High {
 				return refusal.Field(at, "%s has no effect: success_statuses includes it", limits.Quote(text))
 			}
 		}

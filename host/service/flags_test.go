@@ -94,7 +94,7 @@ func TestHostAndClientsAgree(t *testing.T) {
 		rapid.SampledFrom([]string{"", "CH", "18", "-2.5e3", "1e999", "1.2.3", "v1.2.3-rc.1+b", "1.2", "10.0.0.0/8", "::ffff:10.0.0.0/104", "10.0.0.0/40", "^a", "(", "a{1000}", "(?:a{100}){10}"}),
 		rapid.StringMatching(`[0-9.v+-]{1,8}`), rapid.StringMatching(`[0-9a-f:.]{2,12}/?[0-9]{0,3}`), rapid.StringMatching(`[()*+?|.^$\\dwb{},0-9]{1,8}`), rapid.String())
 	taken, refused := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
+	agree := func(t *rapid.T) {
 		rule := &donav1.FlagRule{Service: "web", Flag: "f"}
 		for range rapid.IntRange(1, 3).Draw(t, "rules") {
 			rule.Targeting = append(rule.Targeting, &donav1.TargetingRule{Attribute: "a", Variant: "v2",
@@ -110,7 +110,10 @@ func TestHostAndClientsAgree(t *testing.T) {
 		} else {
 			taken++
 		}
-	})
+	}
+	for range 10 { // valid rules are rare, and -short draws only 20 per check
+		rapid.Check(t, agree)
+	}
 	if taken == 0 || refused == 0 {
 		t.Errorf("%d flags were taken and %d refused: both have to come up", taken, refused)
 	}
