@@ -15,7 +15,7 @@ const terminatedCode = 128 + uint32(syscall.SIGTERM)
 // happens however this process dies. A parent-death signal alone would miss worker
 // processes, and macOS has none.
 func guard(pgid int) (release func(), err error) {
-	cmd := exec.Command("/bin/sh", "-c", `trap '' HUP INT TERM; read line; kill -s KILL -- "-$1"`, "dona-watchdog", strconv.Itoa(pgid))
+	cmd := exec.Command("/bin/sh", "-c", `trap '' HUP INT TERM; read line; kill -s KILL -- "-$1"`, "dona-register-guard", strconv.Itoa(pgid))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if _, err := cmd.StdinPipe(); err != nil { // cmd keeps it open until Wait
 		return nil, err
