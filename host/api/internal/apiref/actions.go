@@ -10,7 +10,7 @@ import (
 // actions writes which action a rollout takes in which state, by asking the code
 // that decides it.
 func (w *writer) actions() {
-	verbs := []rollout.Op{rollout.Pause, rollout.Resume, rollout.PromoteStep, rollout.PromoteAll, rollout.Abort}
+	verbs := []rollout.Op{rollout.Pause, rollout.Resume, rollout.PromoteStep, rollout.PromoteAll, rollout.Abort, rollout.RollBack}
 	w.line("The resulting state for each action (– means FAILED_PRECONDITION):")
 	w.line("")
 	head, rule := "| state |", "|---|"
@@ -28,6 +28,8 @@ func (w *writer) actions() {
 	}
 	w.line("")
 	w.line("¹ Rejected if the canary has no eligible endpoint. ² Rejected while a check reports BREACH.")
+	w.line("ABORT and ROLLBACK assume that [stable can serve](rollouts.md#when-a-variant-cannot-serve).")
+	w.line("APPROVE requires a step that is awaiting approval.")
 	w.line("LIFT_QUARANTINE works in any state, if the variant is quarantined.")
 	w.line("")
 }

@@ -119,7 +119,7 @@ var egressLimits = []limit{
 	{"instance, session and proxy IDs", "as above, and `:`"},
 	{"probe version", "as a name, and `+`"},
 	{"human-readable text", fmt.Sprintf("UTF-8 without control characters; a reason at most %d KiB, a build %d bytes", limits.ReasonLen>>10, limits.NameLen)},
-	{"snapshot version and epoch reported by a worker", "0 to 2^53"},
+	{"snapshot version and epoch reported by a worker", "0 to 2^53, or up to 2^32 above the stored value; one request advances the stored value by at most 2^32"},
 	{"workers", limits.Workers},
 	{"counters per report, proxies per worker", fmt.Sprintf("%d unless configured lower; see `max_runtime_counters` in the registration response", limits.RuntimeCounters)},
 	{"outcomes per batch", fmt.Sprintf("1 to %d, or less: `max_outcome_batch`", limits.OutcomesPerBatch)},
