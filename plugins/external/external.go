@@ -159,7 +159,7 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 func (d *Dir) names() (names []string) {
 	for _, e := range d.entries(".") {
 		if !lock.ValidName(e) {
-			d.log.Debug("ignored in the plugin directory: name must be "+lock.NameWords, "entry", e)
+			d.log.Debug("ignored in the plugin directory: name must be "+lock.NameRule, "entry", e)
 			continue
 		}
 		if _, err := d.newest(e); err != nil {

@@ -33,7 +33,7 @@ type loadFunc func(f *file, expected string) (program plugins.Program, digest st
 
 func (d *Dir) find(id plugins.ID, load loadFunc) (plugins.File, error) {
 	if !lock.ValidName(id.Name) {
-		return plugins.File{}, fmt.Errorf("plugin name %.64q: must be %s", id.Name, lock.NameWords)
+		return plugins.File{}, fmt.Errorf("plugin name %.64q: must be %s", id.Name, lock.NameRule)
 	}
 	p, err := d.pin(id)
 	if err != nil {

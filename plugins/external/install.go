@@ -55,7 +55,7 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 	_, version := lock.ParseVersion(said.Version)
 	switch {
 	case !lock.ValidName(said.Name):
-		return Installed{}, fmt.Errorf("%s reports the name %.80q: must be %s", from, said.Name, lock.NameWords)
+		return Installed{}, fmt.Errorf("%s reports the name %.80q: must be %s", from, said.Name, lock.NameRule)
 	case !version:
 		return Installed{}, fmt.Errorf("%s has version %.80q: must be a semantic version, such as 1.2.0", from, said.Version)
 	case !known:

@@ -116,7 +116,7 @@ func changedDigest(before, now lock.Entry) bool {
 func (d *Dir) entry(ctx context.Context, run plugins.Run, r PinRequest, before lock.Entry) (lock.Entry, error) {
 	e := lock.Entry{Name: r.Name, Version: r.Version, Kind: r.Kind, Platforms: map[string]string{}}
 	if !lock.ValidName(r.Name) {
-		return e, fmt.Errorf("plugin name %.64q: must be %s", r.Name, lock.NameWords)
+		return e, fmt.Errorf("plugin name %.64q: must be %s", r.Name, lock.NameRule)
 	}
 	if e.Version == "" {
 		var err error

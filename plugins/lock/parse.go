@@ -125,7 +125,7 @@ func (p *parser) entry(n *yaml.Node) (e Entry, ok bool) {
 		}
 		return ""
 	}
-	e.Name = text("name", ValidName, NameWords)
+	e.Name = text("name", ValidName, NameRule)
 	e.Version = text("version", func(s string) bool { _, ok := ParseVersion(s); return ok }, "a semantic version, such as 1.2.0")
 	e.Kind = text("kind", func(s string) bool { return slices.Contains(Kinds, s) }, strings.Join(Kinds, ", "))
 	if f, there := find(fields, "platforms"); there {
