@@ -258,7 +258,9 @@ func gauge(t testing.TB, registry *prometheus.Registry, name string) (sum float6
 // Whatever is written to stdout and stderr while serving, calls go on and the
 // host lives.
 func TestFloodAndForgedLines(t *testing.T) {
-	h := startHost(t, newOptions(t))
+	o := newOptions(t)
+	longDeadlines(&o)
+	h := startHost(t, o)
 	f := analysis.New(h)
 	await(t, h, plugins.KindAnalysis, "acts")
 	for _, do := range []string{

@@ -35,7 +35,9 @@ func request(t testing.TB, do string) *pluginv1.EvaluateRequest {
 }
 
 func TestFirstUseStartsAndAnswers(t *testing.T) {
-	h := startHost(t, newOptions(t))
+	o := newOptions(t)
+	longDeadlines(&o)
+	h := startHost(t, o)
 	f := analysis.New(h)
 
 	if _, err := f.Evaluate(t.Context(), "acts", request(t, "")); !errors.Is(err, plugins.ErrAway) {

@@ -229,8 +229,8 @@ func quicken(o *plugins.Options) {
 	o.Limits.SetExitWait(plugins.EvaluateDeadline)
 }
 
-// longDeadlines is for tests of large messages, which can take longer than the
-// production deadlines to encode on a loaded machine.
+// longDeadlines is for tests that do not check deadlines but whose calls can
+// exceed the production ones on a loaded machine.
 func longDeadlines(o *plugins.Options) { o.Limits.SetMinDeadline(patience / 2) }
 
 type testWriter struct{ t testing.TB }

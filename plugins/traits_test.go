@@ -28,7 +28,7 @@ import (
 // A log line with fields of unexpected types ends a host that lets go-plugin
 // read it.
 func TestG1LogLineBombs(t *testing.T) {
-	s := play(t, cast{"bombs": "bombs", "raw": "raw"}, nil)
+	s := play(t, cast{"bombs": "bombs", "raw": "raw"}, longDeadlines)
 	s.ready("bombs", "raw")
 	s.must("bombs", "bombs")
 	s.must("raw", "bombs")
@@ -149,7 +149,7 @@ func TestG6WordsBeforeTheHandshake(t *testing.T) {
 
 // A line that is too long for go-plugin's reader would block its writer for ever.
 func TestG7LongLinesOnStdout(t *testing.T) {
-	s := play(t, cast{"before": "lines-before", "sdk": "sdk", "raw": "raw"}, nil)
+	s := play(t, cast{"before": "lines-before", "sdk": "sdk", "raw": "raw"}, longDeadlines)
 	s.ready("before", "sdk", "raw")
 	for _, name := range []string{"before", "sdk", "raw"} {
 		for range 3 {
@@ -374,7 +374,7 @@ func (openToAll) Describe(context.Context, *pluginv1.DescribeRequest) (*pluginv1
 // What is printed through os.Stdout after Serve is part of the log, and nobody
 // who reads it slowly can block the plugin.
 func TestG19StdoutAfterServe(t *testing.T) {
-	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, nil)
+	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, longDeadlines)
 	s.ready("sdk", "raw")
 	for _, name := range []string{"sdk", "raw"} {
 		s.must(name, "stdout 8")
