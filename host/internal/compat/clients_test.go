@@ -49,3 +49,35 @@ func TestMixedVersions(t *testing.T) {
 		})
 	}
 }
+
+// TestReleasedSDKFollowsNewRolloutControls sends the released SDK snapshots with
+// fields that it does not know: fractional weights and a cohort salt.
+func TestReleasedSDKFollowsNewRolloutControls(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "embedded")
+	d.cli = current
+	d.startHost(current)
+	d.configureService()
+	old := d.startApp(released, "cache", stable, canary, excluded)
+
+	d.dona(startRollout + "--steps 0.5,50,100 --step 1h --reshuffle")
+	d.startApp(current, "current-cache").awaitSplit(0.5)
+	// The released SDK rounds down, both in an update and in a first, full snapshot.
+	old.awaitSplit(0)
+	d.startApp(released, "empty-cache").awaitSplit(0)
+
+	d.dona("rollout promote checkout")
+	old.awaitSplit(50)
+	d.dona("rollout promote checkout --all")
+	old.awaitRollout(donav1.RolloutStatus_STATE_PROMOTED)
+	old.awaitSplit(100)
+
+	d.dona("rollout rollback checkout")
+	if got := old.awaitSplit(0); got.Swiss != stable {
+		t.Errorf("after the rollback the flag routes to %s, want %s", got.Swiss, stable)
+	}
+	d.cli = released
+	old.awaitRollout(donav1.RolloutStatus_STATE_ROLLED_BACK)
+	d.dona("attest fetch checkout --out report")
+	d.verifyAttestation("report")
+}
