@@ -15,6 +15,10 @@ import (
 // too, of nothing.
 func checkKey(key string) error {
 	if service, ok := strings.CutPrefix(key, "@weights/"); ok {
+		service, rollout, salted := strings.Cut(service, "/")
+		if err := limits.Name(rollout); salted && err != nil {
+			return usage("invalid FLAG %s: rollout ID %v", limits.Quote(key), err)
+		}
 		if err := limits.Service(service); err != nil {
 			return usage("invalid FLAG %s: service %v", limits.Quote(key), err)
 		}
@@ -33,7 +37,7 @@ func (a *app) bucketCommand() *cobra.Command {
 		Long: `Show the bucket of a unit (a targeting key such as a user, session or tenant) for a
 flag, and the lowest rollout percentage that includes it. The bucket is computed
 locally with the same code as the SDK. For the bucket used by variant weights, pass
-@weights/SERVICE as FLAG.`,
+@weights/SERVICE as FLAG, or @weights/SERVICE/ROLLOUT_ID during a reshuffled rollout.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := positional("UNIT", "FLAG"+anyForm)(cmd, args); err != nil {
 				return err
@@ -46,21 +50,22 @@ locally with the same code as the SDK. For the bucket used by variant weights, p
 		RunE: func(_ *cobra.Command, args []string) error {
 			unit, flag := args[0], args[1]
 			n := bucket.Bucket(unit, flag)
-			from := n/bucket.PerPercent + 1
+			from, points := n/bucket.PerPercent+1, n+1
 			if unit == "" {
-				from = 100
+				from, points = 100, bucket.Buckets
 			}
 			if a.json {
 				return a.object(struct {
-					Unit          string `json:"unit"`
-					Flag          string `json:"flag"`
-					Bucket        uint32 `json:"bucket"`
-					InFromPercent uint32 `json:"in_from_percent"`
-				}{unit, flag, n, from})
+					Unit              string `json:"unit"`
+					Flag              string `json:"flag"`
+					Bucket            uint32 `json:"bucket"`
+					InFromPercent     uint32 `json:"in_from_percent"`
+					InFromBasisPoints uint32 `json:"in_from_basis_points"`
+				}{unit, flag, n, from, points})
 			}
 			return a.lines(
 				fmt.Sprintf("bucket %d of %d", n, uint32(bucket.Buckets)),
-				fmt.Sprintf("%q is in the cohort of %s at %d %% and above", render.Clean(unit), render.Clean(flag), from))
+				fmt.Sprintf("%q is in the cohort of %s at %s and above", render.Clean(unit), render.Clean(flag), render.Percent(points)))
 		},
 	}
 }

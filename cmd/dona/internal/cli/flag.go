@@ -19,7 +19,7 @@ func (a *app) flagCommand() *cobra.Command {
 }
 
 type flagFlags struct {
-	percent  uint32
+	percent  string
 	variant  string
 	match    []string
 	noMatch  bool
@@ -45,6 +45,10 @@ comma, a space or "->".
   dona flag set checkout new-ui --percent 10 --variant v2`,
 		Args: positional("SERVICE", "FLAG"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			points, err := parseShare(f.percent)
+			if err != nil {
+				return usage("--percent %v", err)
+			}
 			targeting, err := f.targeting()
 			if err != nil {
 				return err
@@ -53,7 +57,7 @@ comma, a space or "->".
 				return a.setFlag(c, args[0], args[1], func(rule *donav1.FlagRule) {
 					fl := cmd.Flags()
 					if fl.Changed("percent") {
-						rule.RolloutPercent = f.percent
+						rule.RolloutPercent, rule.RolloutFraction = points/100, points%100
 					}
 					if fl.Changed("variant") {
 						rule.RolloutVariant = f.variant
@@ -69,7 +73,7 @@ comma, a space or "->".
 		},
 	}
 	fl := cmd.Flags()
-	fl.Uint32Var(&f.percent, "percent", 0, "percentage of units that get the variant, 0 to 100")
+	fl.StringVar(&f.percent, "percent", "0", "percentage of units that get the variant, 0 to 100 in steps of 0.01")
 	fl.StringVar(&f.variant, "variant", "", "variant for the percentage rollout")
 	fl.StringArrayVar(&f.match, "match", nil, "a targeting rule; may be repeated")
 	fl.BoolVar(&f.noMatch, "no-match", false, "remove the targeting rules")
@@ -79,9 +83,6 @@ comma, a space or "->".
 }
 
 func (f *flagFlags) targeting() ([]*donav1.TargetingRule, error) {
-	if f.percent > 100 {
-		return nil, usage("--percent must be between 0 and 100, got %d", f.percent)
-	}
 	if err := limits.OptionalName(f.variant); err != nil {
 		return nil, usage("--variant %v", err)
 	}
@@ -113,7 +114,7 @@ func (a *app) setFlag(c *connection, service, flag string, change func(*donav1.F
 	}
 	rule = proto.CloneOf(rule)
 	change(rule)
-	if rule.GetRolloutPercent() > 0 && rule.GetRolloutVariant() == "" {
+	if (rule.GetRolloutPercent() > 0 || rule.GetRolloutFraction() > 0) && rule.GetRolloutVariant() == "" {
 		return usage("flag %s has no variant; specify one with --variant", flag)
 	}
 	rule.Version = 0

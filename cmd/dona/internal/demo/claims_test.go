@@ -67,12 +67,12 @@ func TestProven(t *testing.T) {
 	}
 	want(t, proven(good()), true, "40 entries")
 	for text, change := range map[string]func(*attested){
-		"verification failed":             func(f *attested) { f.err = errors.New("no") },
-		"is empty":                    func(f *attested) { f.entries = 0 },
+		"verification failed":            func(f *attested) { f.err = errors.New("no") },
+		"is empty":                       func(f *attested) { f.entries = 0 },
 		"no entry of kind rollout.start": func(f *attested) { delete(f.told, "rollout.start") },
-		"of a rollout.rollback":       func(f *attested) { delete(f.told, "rollout.rollback") },
-		"missed a changed byte":              func(f *attested) { f.foundErr = nil },
-		"reported entry 21":           func(f *attested) { f.found = 21 },
+		"of a rollout.rollback":          func(f *attested) { delete(f.told, "rollout.rollback") },
+		"missed a changed byte":          func(f *attested) { f.foundErr = nil },
+		"reported entry 21":              func(f *attested) { f.found = 21 },
 	} {
 		f := good()
 		change(f)
@@ -94,11 +94,11 @@ func TestSurvived(t *testing.T) {
 	good := facts{before: before, after: reply(9, 100, "v3", "r-1"), alone: 300}
 	want(t, survived(&good), true, "300 requests")
 	for text, change := range map[string]func(*facts){
-		"no request":     func(f *facts) { f.alone = 0 },
-		"weights":        func(f *facts) { f.after = reply(9, 50, "v3", "r-1") },
-		"version decreased":   func(f *facts) { f.after = reply(6, 100, "v3", "r-1") },
-		"quarantine":     func(f *facts) { f.after = reply(9, 100, "v1", "r-1") },
-		"lost the rol": func(f *facts) { f.after = reply(9, 100, "v3", "r-2") },
+		"no request":        func(f *facts) { f.alone = 0 },
+		"weights":           func(f *facts) { f.after = reply(9, 50, "v3", "r-1") },
+		"version decreased": func(f *facts) { f.after = reply(6, 100, "v3", "r-1") },
+		"quarantine":        func(f *facts) { f.after = reply(9, 100, "v1", "r-1") },
+		"lost the rol":      func(f *facts) { f.after = reply(9, 100, "v3", "r-2") },
 	} {
 		f := good
 		change(&f)

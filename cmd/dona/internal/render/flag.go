@@ -1,7 +1,6 @@
 package render
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -29,7 +28,7 @@ func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount
 		for _, r := range f.GetTargeting() {
 			rules = append(rules, Match(r))
 		}
-		t.add(Clean(f.GetFlag()), state, fmt.Sprintf("%d %%", f.GetRolloutPercent()), dash(f.GetRolloutVariant()),
+		t.add(Clean(f.GetFlag()), state, Percent(100*f.GetRolloutPercent()+f.GetRolloutFraction()), dash(f.GetRolloutVariant()),
 			strconv.FormatUint(seen[f.GetFlag()], 10), strconv.FormatUint(f.GetVersion(), 10), dash(strings.Join(rules, "; ")))
 	}
 	return t.lines(s)

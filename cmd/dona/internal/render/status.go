@@ -26,6 +26,9 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 			out = append(append(out, ""), lines...)
 		}
 	}
+	for _, warning := range reply.GetWarnings() {
+		out = append(out, s.Warn("warning: "+Clean(warning)))
+	}
 	if reply.GetRollout() != nil {
 		section(s.Block(RolloutOf(reply)))
 	} else if len(c.GetQuarantinedVariants()) > 0 {
@@ -111,7 +114,7 @@ func (s Style) variants(reply *donav1.StatusReply) []string {
 		get(e.GetVariant()).endpoints++
 	}
 	for _, w := range c.GetWeights() {
-		get(w.GetVariant()).weight = fmt.Sprintf("%d %%", w.GetWeight())
+		get(w.GetVariant()).weight = weightPercent(w)
 	}
 	window := uint32(60)
 	for _, v := range reply.GetStats() {
@@ -123,12 +126,23 @@ func (s Style) variants(reply *donav1.StatusReply) []string {
 	}
 	t := &table{right: columns(1, 2, 3, 4, 5, 6, 7)}
 	t.add("VARIANT", "WEIGHT", "ENDPOINTS", fmt.Sprintf("REQUESTS/%d s", window), "ERRORS", "P50", "P95", "P99")
+	var abandoned []string
 	for _, variant := range sorted(rows) {
 		r := rows[variant]
 		t.add(Clean(variant), r.weight, strconv.Itoa(r.endpoints), strconv.FormatUint(r.stats.GetRequests(), 10),
 			errorShare(r.stats), micros(r.stats.GetP50Us()), micros(r.stats.GetP95Us()), micros(r.stats.GetP99Us()))
+		if n := r.stats.GetAbandoned(); n > 0 {
+			abandoned = append(abandoned, fmt.Sprintf("%s: %d abandoned by the caller, not counted in REQUESTS", Clean(variant), n))
+		}
 	}
-	return t.lines(s)
+	return append(t.lines(s), abandoned...)
+}
+
+// Percent formats basis points (hundredths of a percent) without trailing zeros.
+func Percent(points uint32) string { return fmt.Sprintf("%g %%", float64(points)/100) }
+
+func weightPercent(w *donav1.VariantWeight) string {
+	return Percent(cmp.Or(w.GetBasisPoints(), 100*w.GetWeight()))
 }
 
 func errorShare(v *donav1.VariantStats) string {
@@ -203,6 +217,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		}
 		out = append(out, line("plan", text))
 	}
+	if p.GetHoldNewVariants() {
+		out = append(out, line("variants", "new variants get no traffic until a rollout, weight or flag selects them"))
+	}
 	return append(out, line("probe", orDefault(p.GetProbe(), "none")+config(p.GetProbeConfig())))
 }
 
@@ -231,13 +248,13 @@ func (s Style) Overview(replies []*donav1.StatusReply) []string {
 		c := r.GetConfig()
 		weights := make([]string, 0, len(c.GetWeights()))
 		for _, w := range c.GetWeights() {
-			weights = append(weights, fmt.Sprintf("%s %d %%", Clean(w.GetVariant()), w.GetWeight()))
+			weights = append(weights, Clean(w.GetVariant())+" "+weightPercent(w))
 		}
 		rollout := "-"
 		if st := r.GetRollout(); st != nil {
 			rollout = fmt.Sprintf("%s %s", Clean(st.GetCanaryVariant()), State(st.GetState()))
 			if !Ended(st.GetState()) && st.GetState() != donav1.RolloutStatus_STATE_PENDING {
-				rollout += fmt.Sprintf(" at %d %%", st.GetStepPercent())
+				rollout += fmt.Sprintf(" at %g %%", stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
 			}
 		}
 		t.add(Clean(c.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(len(c.GetEndpoints())),
