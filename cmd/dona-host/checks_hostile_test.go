@@ -124,10 +124,10 @@ func TestHostileTargets(t *testing.T) {
 	}{
 		{"web", "http", map[string]any{"expect_body": "ready"}, ok.Listener.Addr().String(), map[string]string{
 			"failure (timeout)":                          listen(t, says("HTTP/1.1 200 OK\r\n\r\n", "b", 20*time.Millisecond)),
-			"failure (timeout): no answer":               listen(t, says("HTTP/1.1 200 OK\r\n", "A: b\r\n", 20*time.Millisecond)),
+			"failure (timeout): request timed out":       listen(t, says("HTTP/1.1 200 OK\r\n", "A: b\r\n", 20*time.Millisecond)),
 			"failure (protocol), status 200":             listen(t, says("HTTP/1.1 200 OK\r\n\r\n", chunk, 0)),
 			"failure (protocol): ":                       listen(t, says("HTTP/1.1 200 OK\r\n", "A: "+chunk+"\r\n", 0)),
-			"failure (protocol): it redirects more":      loop.Listener.Addr().String(),
+			"failure (protocol): more than":              loop.Listener.Addr().String(),
 			"inconclusive (policy): \"169.254.169.254\"": "169.254.169.254:80",
 			"inconclusive (policy): \"::ffff:169.254.16": "[::ffff:169.254.169.254]:80",
 			"inconclusive (policy): \"fe80::1\"":         "[fe80::1]:80",
