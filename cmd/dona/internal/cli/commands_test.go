@@ -74,7 +74,7 @@ var withoutHost = map[string]int{
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
 	"plugin new": ExitUsage, "plugin test": ExitUsage,
-	"proxy": ExitUsage,
+	"proxy": ExitUsage, "register": ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
