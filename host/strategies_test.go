@@ -145,7 +145,7 @@ func TestStrategies(t *testing.T) {
 		{"consistent-hash", map[string]any{"max_load_percent": 100}, "strategy_config/max_load_percent"},
 		{"consistent-hash", map[string]any{"source": "attribute"}, "name is empty"},
 		{"priority", map[string]any{"tiers": []any{[]any{"x"}, []any{"x"}}}, "tiers[1][0]"},
-		{"random", map[string]any{"seed": 1}, "takes no configuration"},
+		{"random", map[string]any{"seed": 1}, "accepts no configuration"},
 	} {
 		_, err := s.api.SetServicePolicy(ctx, policy(t, bad.strategy, bad.config))
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), bad.field) {

@@ -150,10 +150,10 @@ func TestBadPluginRequests(t *testing.T) {
 		{"no kind", "", "prometheus", codes.InvalidArgument, "kind"},
 		{"no name", "analysis", "", codes.InvalidArgument, "name"},
 		{"upper case", "Analysis", "prometheus", codes.InvalidArgument, "kind"},
-		{"unknown", "analysis", "nope", codes.NotFound, "there are prometheus"},
-		{"of another kind", "strategy", "prometheus", codes.NotFound, "there are least-connections, round-robin"},
+		{"unknown", "analysis", "nope", codes.NotFound, "available: prometheus"},
+		{"of another kind", "strategy", "prometheus", codes.NotFound, "available: least-connections, round-robin"},
 		{"a kind without plugins", "probe", "http", codes.NotFound, "none of this kind is installed"},
-		{"the longest name", "analysis", strings.Repeat("x", 128), codes.NotFound, "there are prometheus"},
+		{"the longest name", "analysis", strings.Repeat("x", 128), codes.NotFound, "available: prometheus"},
 	}
 	for _, n := range names {
 		rows = append(rows, bad{"kind " + n.what, n.value, "prometheus", codes.InvalidArgument, "kind"},
@@ -232,7 +232,7 @@ func TestReloadFails(t *testing.T) {
 		{fmt.Errorf("Describe: %w", status.Error(codes.Unknown, "odd")), codes.FailedPrecondition, "odd"}, // the plugin's code is not ours
 		{fmt.Errorf("plugin analysis/prometheus is quarantined (ended 5 times): %w", plugins.ErrAway), codes.FailedPrecondition, "dona plugin reset analysis/prometheus"},
 		{errors.New(strings.Repeat("é", 2000)), codes.FailedPrecondition, ""},
-		{fmt.Errorf("gone: %w", plugins.ErrUnknown), codes.NotFound, "there are prometheus"},
+		{fmt.Errorf("gone: %w", plugins.ErrUnknown), codes.NotFound, "available: prometheus"},
 	} {
 		e.plugins.set(func(f *fakePlugins) { f.reload = func(context.Context) error { return tc.err } })
 		_, err := e.admin.ReloadPlugin(ctx(t), prometheus())

@@ -384,7 +384,7 @@ func TestDeploymentStates(t *testing.T) {
 		t.Errorf("WAITING, another: %v", all)
 	}
 	ends("waits", "deployment.start deployment.end deployment.start")
-	fatal(t, e.start(rolloutOf("waits"))) // a rollout is shifting traffic, so the deployment may not
+	fatal(t, e.start(rolloutOf("waits"))) // a rollout moves traffic, so the deployment may not
 	e.variant("waits", "v3")
 	wait("waits", donav1.Deployment_STATE_FAILED)
 	_, err = ask(deploy("waits", "2", false))

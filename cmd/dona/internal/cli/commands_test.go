@@ -177,7 +177,7 @@ func TestThePageHasEveryCommand(t *testing.T) {
 		c.LocalFlags().VisitAll(note)
 		c.InheritedFlags().VisitAll(note)
 	}
-	for _, m := range regexp.MustCompile(`[^\w-]--([a-z][a-z-]*)`).FindAllStringSubmatch(page, -1) {
+	for _, m := range regexp.MustCompile(`[^\w-]--([a-z][a-z0-9-]*)`).FindAllStringSubmatch(page, -1) {
 		if !flags[m[1]] && m[1] != "dev" { // of dona-host
 			t.Errorf("docs/cli.md shows --%s: no command has such a flag", m[1])
 		}
