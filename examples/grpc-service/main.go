@@ -29,18 +29,18 @@ import (
 )
 
 func main() {
-	host := flag.String("host", "127.0.0.1:7600", "the control plane, host:port")
+	host := flag.String("host", "127.0.0.1:7600", "control-plane address, host:port")
 	variant := flag.String("variant", "", "serve as this variant")
-	region := flag.String("region", "eu-west", "where it is served")
-	grace := flag.Duration("grace", time.Second, "how long it goes on to serve after it has left, for clients that have not heard")
-	calls := flag.Int("call", 0, "make so many calls instead")
+	region := flag.String("region", "eu-west", "region of the endpoint")
+	grace := flag.Duration("grace", 10*time.Second, "maximum time to wait for clients when draining")
+	calls := flag.Int("call", 0, "make this many calls instead of serving")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
 	switch {
 	case (*variant == "") == (*calls == 0):
-		err = fmt.Errorf("give -variant to serve or -call to call")
+		err = fmt.Errorf("specify either -variant or -call")
 	case *variant != "":
 		err = serve(ctx, *host, *variant, *region, *grace)
 	default:
@@ -84,7 +84,8 @@ func serve(ctx context.Context, host, variant, region string, grace time.Duratio
 	defer func() { _ = client.Close() }()
 	// One call announces the endpoint; it comes back by itself when the host was away.
 	address := listener.Addr().String()
-	if _, err := client.Register(ctx, dona.OwnEndpoint{Service: "greeter", ID: variant + "-" + address, Address: address, Variant: variant, Region: region}); err != nil {
+	registration, err := client.Register(ctx, dona.OwnEndpoint{Service: "greeter", ID: variant + "-" + address, Address: address, Variant: variant, Region: region})
+	if err != nil {
 		return err
 	}
 	fmt.Println("serving", variant, "at", address)
@@ -93,11 +94,11 @@ func serve(ctx context.Context, host, variant, region string, grace time.Duratio
 		return err
 	case <-ctx.Done():
 	}
-	// First it leaves, then clients hear of it, then it stops.
-	if err := client.Close(); err != nil {
-		return err
+	drain, cancel := context.WithTimeout(context.Background(), grace)
+	defer cancel()
+	if err := registration.DrainAndWait(drain); err != nil {
+		fmt.Fprintln(os.Stderr, "grpc-service:", err)
 	}
-	time.Sleep(grace)
 	server.GracefulStop()
 	return nil
 }

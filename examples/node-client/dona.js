@@ -104,23 +104,23 @@ function apply(held, frame) {
   let next = frame;
   if (frame.form === UNCHANGED) {
     if (!held || held.version !== frame.version || (frame.checksum.length > 0 && !frame.checksum.equals(held.checksum))) {
-      throw new Error(`version ${frame.version} is called unchanged and is not held`);
+      throw new Error(`version ${frame.version} is marked unchanged but is not the current version`);
     }
     return held;
   }
-  if (![0, FULL, DELTA].includes(frame.form)) throw new Error(`form ${frame.form} is not known here`);
+  if (![0, FULL, DELTA].includes(frame.form)) throw new Error(`form ${frame.form} is unsupported`);
   if (frame.form === DELTA) {
-    if (!held || held.version !== frame.base_version) throw new Error(`delta against version ${frame.base_version}, held is ${held && held.version}`);
+    if (!held || held.version !== frame.base_version) throw new Error(`delta against version ${frame.base_version}, but the current version is ${held && held.version}`);
     next = { ...held, version: frame.version, checksum: frame.checksum,
       endpoints: edit(held.endpoints, frame.endpoints, frame.removed_endpoints, 'id'),
       flags: edit(held.flags, frame.flags, frame.removed_flags, 'flag') };
     for (const s of frame.replaced) {
-      if (!sections[s]) throw new Error(`delta replaces section ${s}, which is not known here`);
+      if (!sections[s]) throw new Error(`delta replaces section ${s}, which is unsupported`);
       next[sections[s]] = frame[sections[s]];
     }
   }
   const sum = checksum(next);
-  if (!sum.equals(frame.checksum)) throw new Error(`checksum of version ${frame.version} is ${sum.toString('hex')}, announced was ${frame.checksum.toString('hex')}`);
+  if (!sum.equals(frame.checksum)) throw new Error(`checksum of version ${frame.version} is ${sum.toString('hex')}, expected ${frame.checksum.toString('hex')}`);
   // The checksum does not cover basis points.
   const points = next.weights.reduce((a, w) => a + w.basis_points, 0);
   if (points !== 0 && points !== 10000) throw new Error(`basis_points of the weights must add up to 10000, got ${points}`);
@@ -130,7 +130,7 @@ function apply(held, frame) {
 function edit(list, put, removed, key) {
   const all = new Map(list.map((e) => [e[key], e]));
   for (const id of removed) {
-    if (!all.delete(id)) throw new Error(`delta removes ${id}, which is not held`);
+    if (!all.delete(id)) throw new Error(`delta removes ${id}, which does not exist`);
   }
   for (const e of put) all.set(e[key], e);
   return [...all.values()];
@@ -186,13 +186,13 @@ function decide(s, request) {
     if (shares.length === 0 && standby) shares.push({ variant: standby.variant, weight: 1 });
     const salt = s.weights[0].salt ? `/${s.weights[0].salt}` : '';
     const total = shares.reduce((a, w) => a + w.weight, 0);
-    if (total === 0) throw new Error('unavailable: no variant with weight has an endpoint that may serve');
+    if (total === 0) throw new Error('unavailable: no variant with weight has an eligible endpoint');
     const place = (unit !== '' ? bucket(unit, `@weights/${s.service}${salt}`) : Math.floor(Math.random() * 10000)) * total;
     let end = 0;
     out = { kind: 'weight', variant: shares.find((w) => place < (end += w.weight) * 10000).variant };
   }
   pool = (pool || legal.filter((e) => e.variant === out.variant)).filter((e) => !tried.includes(e.id));
-  if (pool.length === 0) throw new Error('unavailable: no endpoint of the variant is left');
+  if (pool.length === 0) throw new Error('unavailable: all endpoints of the variant were already tried');
   let draw = Math.random() * pool.reduce((a, e) => a + e.lb_weight, 0);
   const endpoint = pool.find((e) => (draw -= e.lb_weight) < 0) || pool[pool.length - 1];
   return { flag: '', ...out, variant: endpoint.variant, endpoint, typeErrors, exposures: unit === '' ? [] : exposures };

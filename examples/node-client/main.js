@@ -3,7 +3,7 @@
 // newest snapshot and reports what came of it, until it is interrupted.
 //
 //   npm install
-//   node main.js 127.0.0.1:7600 checkout [folder of the protos]
+//   node main.js 127.0.0.1:7600 checkout [proto directory]
 
 const crypto = require('crypto');
 const path = require('path');
@@ -11,7 +11,7 @@ const dona = require('./dona');
 
 const [host, service, protos = path.join(__dirname, '../../proto')] = process.argv.slice(2);
 if (!service) {
-  console.error('usage: node main.js host:port service [folder of the protos]');
+  console.error('usage: node main.js host:port service [proto directory]');
   process.exit(2);
 }
 const { ControlPlane } = dona.load(protos);

@@ -103,16 +103,16 @@ function prepare({ attribute, operator, values, variant }) {
     if (values.length > 0) refuse('EXISTS takes no values');
     return (value) => value !== undefined;
   }
-  if (values.length === 0 || values.length > 1000) refuse(`${values.length} values: allowed are 1 to 1000`);
+  if (values.length === 0 || values.length > 1000) refuse(`a rule must have 1 to 1000 values, got ${values.length}`);
   for (const v of values) if (Buffer.byteLength(v) > 1024) refuse('a value has more than 1024 bytes');
   if (operator === UNSPECIFIED || operator === IN || operator === NOT_IN) {
     return (value) => value !== undefined && (typeof value !== 'string' ? WRONG_TYPE : values.includes(value) === (operator !== NOT_IN));
   }
-  if (!operators[operator]) refuse(`operator ${operator} is not known here`);
+  if (!operators[operator]) refuse(`operator ${operator} is unsupported`);
   const [read, parse, match] = operators[operator];
   const parsed = values.map((v) => {
     const p = parse(v);
-    return p === undefined ? refuse(`value ${JSON.stringify(v.slice(0, 64))} is none of operator ${operator}`) : p;
+    return p === undefined ? refuse(`value ${JSON.stringify(v.slice(0, 64))} is invalid for operator ${operator}`) : p;
   });
   return (value) => {
     if (value === undefined) return false;

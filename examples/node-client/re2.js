@@ -25,7 +25,7 @@ const control = { f: '\f', n: '\n', r: '\r', t: '\t', v: '\v' };
 class Parser {
   constructor(pattern) { this.rest = [...pattern]; this.at = 0; this.pattern = pattern; }
 
-  fail(what) { throw new Error(`pattern ${JSON.stringify(this.pattern.slice(0, 64))}: ${what} is not followed here`); }
+  fail(what) { throw new Error(`pattern ${JSON.stringify(this.pattern.slice(0, 64))}: ${what} is unsupported`); }
   peek(n = 0) { return this.rest[this.at + n]; }
   next() { return this.rest[this.at++]; }
   take(c) { return this.peek() === c && ++this.at > 0; }
@@ -134,7 +134,7 @@ function most(node) {
 
 // emit appends the steps of a node. A split goes on at two places.
 function emit(program, node) {
-  if (program.length > MAX_STEPS) throw new Error('pattern is too long with its repetitions counted out');
+  if (program.length > MAX_STEPS) throw new Error('pattern is too long after expanding repetitions');
   if (node.sequence) {
     for (const n of node.sequence) emit(program, n);
   } else if (node.alternatives) {

@@ -106,9 +106,9 @@ func TestDeltaFaults(t *testing.T) {
 		at     uint64 // version of the frame that shows it
 		why    string
 	}{
-		"lost":     {[]*donav1.ConfigSnapshot{step(7, 8), step(9, 10)}, 8, 10, "against version 9, held is 8"},
-		"repeated": {[]*donav1.ConfigSnapshot{step(7, 8), step(8, 9), step(8, 9)}, 9, 9, "against version 8, held is 9"},
-		"swapped":  {[]*donav1.ConfigSnapshot{step(7, 8), step(9, 10), step(8, 9)}, 8, 10, "against version 9, held is 8"},
+		"lost":     {[]*donav1.ConfigSnapshot{step(7, 8), step(9, 10)}, 8, 10, "against version 9, but the current version is 8"},
+		"repeated": {[]*donav1.ConfigSnapshot{step(7, 8), step(8, 9), step(8, 9)}, 9, 9, "against version 8, but the current version is 9"},
+		"swapped":  {[]*donav1.ConfigSnapshot{step(7, 8), step(9, 10), step(8, 9)}, 8, 10, "against version 9, but the current version is 8"},
 		"damaged":  {[]*donav1.ConfigSnapshot{step(7, 8), step(8, 9), damaged}, 9, 10, "checksum of version 10"},
 	} {
 		t.Run(name, func(t *testing.T) {

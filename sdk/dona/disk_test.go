@@ -197,12 +197,12 @@ func TestProcessesShareSnapshots(t *testing.T) {
 		t.Fatal(err)
 	}
 	for reason, damage := range map[string]func() error{
-		"damaged":           func() error { return os.WriteFile(file, b[:len(b)/2], 0o600) },
-		"of a format":       func() error { return os.WriteFile(file, []byte("dona-snapshot-file 2\nwhatever"), 0o600) },
-		"allowed are":       func() error { return os.Truncate(file, 100<<20) },
-		"only a plain file": func() error { return errors.Join(os.Rename(file, file+"-"), os.Symlink(file+"-", file)) },
-		"of service":        func() error { return errors.Join(os.Remove(file), keepForeign(file)) },
-		"others may write":  func() error { return errors.Join(os.WriteFile(file, b, 0o600), os.Chmod(file, 0o666)) },
+		"corrupt":                 func() error { return os.WriteFile(file, b[:len(b)/2], 0o600) },
+		"unsupported format":      func() error { return os.WriteFile(file, []byte("dona-snapshot-file 2\nwhatever"), 0o600) },
+		"the limit is":            func() error { return os.Truncate(file, 100<<20) },
+		"not a regular file":      func() error { return errors.Join(os.Rename(file, file+"-"), os.Symlink(file+"-", file)) },
+		"belongs to service":      func() error { return errors.Join(os.Remove(file), keepForeign(file)) },
+		"writable by other users": func() error { return errors.Join(os.WriteFile(file, b, 0o600), os.Chmod(file, 0o666)) },
 	} {
 		if err := damage(); err != nil {
 			t.Fatal(err)

@@ -84,16 +84,16 @@ func ExampleExplain() {
 	}
 	fmt.Println(trace.Result.Kind, trace.Result.Variant)
 	// Output:
-	// residency: 2 of 2 endpoints may serve
+	// residency: 2 of 2 endpoints are eligible
 	//     request allows eu
 	//     v1: 1
 	//     v2: 1
-	// flag use-v2: does not take the request: REASON_DEFAULT
+	// flag use-v2: no match: REASON_DEFAULT
 	//     unit has bucket 2027; cohort of 20 % is below 2000
-	// weights: gives v1
+	// weights: selects v1
 	//     v2 10
 	//     v1 90
-	//     place 2906 of 10000, by bucket of @weights/checkout
+	//     position 2906 of 10000, by bucket of @weights/checkout
 	// pick: a at 10.0.0.1:80
 	//     ROUND_ROBIN among 1 of 1
 	// weight v1

@@ -119,13 +119,13 @@ func newOptions(opts []Option) (*options, error) {
 	}
 	if o.cacheDir == "" && o.trustDomain != "" {
 		if strings.ContainsAny(o.trustDomain, `/\:`) || strings.HasPrefix(o.trustDomain, ".") {
-			return nil, fmt.Errorf("trust domain %q: allowed is a name like prod.example.org", o.trustDomain)
+			return nil, fmt.Errorf("trust domain %q must be a name such as prod.example.org", o.trustDomain)
 		}
 		base := os.Getenv("XDG_CACHE_HOME")
 		if base == "" {
 			var err error
 			if base, err = os.UserCacheDir(); err != nil {
-				o.log.Warn("no folder for snapshots: they are not kept on disk", "error", err)
+				o.log.Warn("no cache directory; the snapshot cache is disabled", "error", err)
 				return o, nil
 			}
 		}

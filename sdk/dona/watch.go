@@ -35,14 +35,14 @@ func (h *held) version() uint64 {
 
 var (
 	// errFull asks for the whole snapshot again, whatever is held.
-	errFull = errors.New("snapshot is damaged")
+	errFull = errors.New("snapshot is corrupt")
 	// errSilent says that a host took a stream, or a report, and did not answer in time.
-	errSilent = fmt.Errorf("no answer within %v", firstFrame)
+	errSilent = fmt.Errorf("no response within %v", firstFrame)
 	// errBehind says that a host has an older snapshot than is held.
-	errBehind = errors.New("this host is behind, or lost or rewound its data")
+	errBehind = errors.New("this host is behind, or its data was lost or restored from a backup")
 	// errRenamed ends a stream under a name that reports no longer carry: a host
 	// counts what is reported of a version for the watch of the same name.
-	errRenamed = errors.New("this client reports under a new name")
+	errRenamed = errors.New("the client's reporter ID changed")
 )
 
 // watch keeps the snapshot up to date until ctx ends.
@@ -139,7 +139,7 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 		}
 	}
 	if errors.Is(err, io.EOF) {
-		return errors.New("the host ended the stream")
+		return errors.New("the host closed the stream")
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -165,7 +165,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	have := s.held.snapshot
 	if f.GetForm() == donav1.ConfigSnapshot_FORM_UNCHANGED {
 		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
-			return false, fmt.Errorf("%w: version %d is called unchanged, held is %d", errFull, version, s.held.version())
+			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
 		}
 		s.received = have
 		s.use(s.current.Load().program, h)
@@ -178,11 +178,11 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	// What was received is what the next delta builds on, used here or not.
 	s.received = next
 	if have != nil && version < have.Version() {
-		return false, fmt.Errorf("version %d is lower than %d held from %s: %w", version, have.Version(), s.held.where, errBehind)
+		return false, fmt.Errorf("version %d is lower than %d from %s: %w", version, have.Version(), s.held.where, errBehind)
 	}
 	if have != nil && version == have.Version() && version > 0 {
 		if next.Checksum() != have.Checksum() {
-			return false, fmt.Errorf("version %d has checksum %x, held from %s is %x: two hosts disagree about one version",
+			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
 				version, next.Checksum(), s.held.where, have.Checksum())
 		}
 		s.received = have // the same: one copy is enough
@@ -217,11 +217,11 @@ func (s *Service) receive(f *donav1.ConfigSnapshot) (next *mirror.Snapshot, err 
 		next, err = s.received.Apply(f)
 	case donav1.ConfigSnapshot_FORM_UNSPECIFIED, donav1.ConfigSnapshot_FORM_FULL:
 		if f.GetService() != s.name {
-			return nil, fmt.Errorf("snapshot is of service %.80q, asked was %s", f.GetService(), s.name)
+			return nil, fmt.Errorf("snapshot is for service %.80q, expected %s", f.GetService(), s.name)
 		}
 		next, err = mirror.Full(f)
 	default:
-		err = fmt.Errorf("form %s is not one that this client knows", f.GetForm())
+		err = fmt.Errorf("unsupported snapshot form %s", f.GetForm())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errFull, err)
@@ -242,7 +242,7 @@ func (s *Service) keep(ctx context.Context) {
 			return
 		}
 		if err := s.client.cache.Save(next.Config(), time.Now()); err != nil {
-			s.client.opts.log.Warn("snapshot is not kept on disk", "service", s.name, "error", err)
+			s.client.opts.log.Warn("failed to cache the snapshot on disk", "service", s.name, "error", err)
 		}
 	}
 	defer save()
@@ -304,7 +304,7 @@ func (s *Service) startFromDisk() {
 		s.open(false)
 	case !errors.Is(err, cache.ErrNone):
 		s.changed.Store(&watchStatus{disk: err})
-		s.client.opts.log.Warn("kept snapshot is ignored", "service", s.name, "error", err)
+		s.client.opts.log.Warn("ignoring the cached snapshot", "service", s.name, "error", err)
 	}
 }
 

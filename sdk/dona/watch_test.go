@@ -169,14 +169,14 @@ func TestUnusablePlanKeepsTheLastGoodOne(t *testing.T) {
 
 func TestFramesThatAreRefused(t *testing.T) {
 	for name, change := range map[string]func(*donav1.ConfigSnapshot){
-		"is of service": func(s *donav1.ConfigSnapshot) { s.Service = "billing" },
+		"is for service": func(s *donav1.ConfigSnapshot) { s.Service = "billing" },
 		// Refused again as the first frame of the watch that follows: of two
 		// rejections at once only the newer one is reported.
-		"delta to version 8":   func(s *donav1.ConfigSnapshot) { s.Form, s.BaseVersion = donav1.ConfigSnapshot_FORM_DELTA, 5 },
-		"form 17":              func(s *donav1.ConfigSnapshot) { s.Form = 17 },
-		"called unchanged":     func(s *donav1.ConfigSnapshot) { s.Form = donav1.ConfigSnapshot_FORM_UNCHANGED },
-		"two hosts disagree":   func(s *donav1.ConfigSnapshot) { s.Version = 7; s.Endpoints = s.Endpoints[:1] },
-		`endpoint id "a" is e`: func(s *donav1.ConfigSnapshot) { s.Endpoints = append(s.Endpoints, s.Endpoints[0]) },
+		"delta to version 8":                 func(s *donav1.ConfigSnapshot) { s.Form, s.BaseVersion = donav1.ConfigSnapshot_FORM_DELTA, 5 },
+		"form 17":                            func(s *donav1.ConfigSnapshot) { s.Form = 17 },
+		"marked unchanged":                   func(s *donav1.ConfigSnapshot) { s.Form = donav1.ConfigSnapshot_FORM_UNCHANGED },
+		"two hosts disagree":                 func(s *donav1.ConfigSnapshot) { s.Version = 7; s.Endpoints = s.Endpoints[:1] },
+		`empty or duplicate endpoint id "a"`: func(s *donav1.ConfigSnapshot) { s.Endpoints = append(s.Endpoints, s.Endpoints[0]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := startHost(t)

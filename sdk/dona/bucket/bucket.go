@@ -34,7 +34,7 @@ const MaxUnit = 1 << 10
 
 // ErrUnit is the answer to a unit that has no bucket: it contains a zero byte,
 // which separates unit and flag, or is longer than MaxUnit.
-var ErrUnit = errors.New("unit is refused: it must have no zero byte and at most 1024 bytes")
+var ErrUnit = errors.New("unit must be at most 1024 bytes and contain no zero byte")
 
 // Bucket returns the bucket of unit for flag, 0 to 9,999. The empty unit has a
 // bucket too, but belongs to no cohort below 100 %; see In.

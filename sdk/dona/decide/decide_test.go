@@ -121,8 +121,8 @@ func TestPipeline(t *testing.T) {
 		{"an empty region is in no list", both(list("a v1 - 100"), noWeights), decide.Request{Regions: []string{""}}, decide.KindDenied, none, "residency: no endpoint in", "", ""},
 		{"an empty region without a list", both(list("a v1 - 100"), noWeights), decide.Request{}, decide.KindOnlyVariant, byDefault, "v1", "", "a"},
 		{"no flag relaxes residency", both(policy("us"), flags(rollout("f", 100, "v2"))), decide.Request{Unit: "u"}, decide.KindWeight, split, "v1", "", "b"},
-		{"no endpoint at all", list(), decide.Request{}, decide.KindUnavailable, none, "unavailable: service checkout: it has no endpoint", "", ""},
-		{"all draining", list("a v1 eu 0"), decide.Request{}, decide.KindUnavailable, none, "no endpoint that takes requests", "", ""},
+		{"no endpoint at all", list(), decide.Request{}, decide.KindUnavailable, none, "unavailable: service checkout: no endpoint is accepting", "", ""},
+		{"all draining", list("a v1 eu 0"), decide.Request{}, decide.KindUnavailable, none, "no endpoint is accepting requests", "", ""},
 
 		// Flags: targeting.
 		{"IN", flags(targeting("f", "country", opIn, "v2", "DE", "CH")), decide.Request{Attributes: ch}, decide.KindFlagTargeting, targeted, "v2", "f", "c"},
@@ -176,7 +176,7 @@ func TestPipeline(t *testing.T) {
 		{"all tried", nil, decide.Request{Tried: []string{"b", "a"}}, decide.KindUnavailable, split, "tried", "", ""},
 		{"the plan gives nothing", func(s *donav1.ConfigSnapshot) {
 			s.Plan = &donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_ROUND_ROBIN, Weights: map[string]uint32{"a": 0, "b": 0}}
-		}, decide.Request{}, decide.KindUnavailable, split, "the plan gives them nothing", "", ""},
+		}, decide.Request{}, decide.KindUnavailable, split, "no weight in the plan", "", ""},
 		{"a zero byte in the unit", nil, decide.Request{Unit: "a\x00b"}, decide.KindUnavailable, none, "zero byte", "", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -235,12 +235,12 @@ func TestExplainWeights(t *testing.T) {
 		{given(), "", decide.Stage{Result: "none set: all variants that can serve"}},
 		{func(s *donav1.ConfigSnapshot) { s.Weights, s.QuarantinedVariants = nil, []string{"v1"} }, "", decide.Stage{Result: "none set; only v2 can serve"}},
 		{func(s *donav1.ConfigSnapshot) { s.Weights, s.QuarantinedVariants = nil, []string{"v1", "v2"} }, "", decide.Stage{Result: "none set; no variant can serve"}},
-		{given(weight("v2", 46), weight("v1", 54)), "user-1", decide.Stage{Result: "gives v2",
-			Detail: []string{"v2 46", "v1 54", "place 4503 of 10000, by bucket of @weights/checkout"}}},
-		{given(weight("v9", 90), weight("v2", 0), weight("v1", 10)), "user-1", decide.Stage{Result: "gives v1",
-			Detail: []string{"v9 90: no endpoint that may serve", "v2 0: never by weight", "v1 10", "place 4503 of 10000, by bucket of @weights/checkout"}}},
+		{given(weight("v2", 46), weight("v1", 54)), "user-1", decide.Stage{Result: "selects v2",
+			Detail: []string{"v2 46", "v1 54", "position 4503 of 10000, by bucket of @weights/checkout"}}},
+		{given(weight("v9", 90), weight("v2", 0), weight("v1", 10)), "user-1", decide.Stage{Result: "selects v1",
+			Detail: []string{"v9 90: no eligible endpoint", "v2 0: no weighted traffic", "v1 10", "position 4503 of 10000, by bucket of @weights/checkout"}}},
 		{func(s *donav1.ConfigSnapshot) { s.QuarantinedVariants = []string{"v1"} }, "", decide.Stage{Result: "none usable",
-			Detail: []string{"v2 0: never by weight", "v1 100: quarantined"}}},
+			Detail: []string{"v2 0: no weighted traffic", "v1 100: quarantined"}}},
 	} {
 		s := snapshot(t)
 		c.change(s)
@@ -336,12 +336,12 @@ func TestSnapshotsThatAreRefused(t *testing.T) {
 		"hashes by SOURCE_UNSPECIFIED": func(s *donav1.ConfigSnapshot) {
 			s.Plan = &donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_CONSISTENT_HASH}
 		},
-		"has algorithm 99":              func(s *donav1.ConfigSnapshot) { s.Plan = &donav1.Plan{Algorithm: 99} },
-		"ALGORITHM_UNSPECIFIED":         func(s *donav1.ConfigSnapshot) { s.Plan = &donav1.Plan{} },
-		`endpoint id "a"`:               func(s *donav1.ConfigSnapshot) { s.Endpoints = append(s.Endpoints, s.Endpoints[0]) },
-		`variant "v1" is twice`:         func(s *donav1.ConfigSnapshot) { s.Weights = append(s.Weights, s.Weights[1]) },
-		`flag "f" is there twice`:       func(s *donav1.ConfigSnapshot) { s.Flags = []*donav1.FlagRule{{Flag: "f"}, {Flag: "f"}} },
-		`endpoint id "" is empty or th`: func(s *donav1.ConfigSnapshot) { s.Endpoints[0].Id = "" },
+		"has algorithm 99":                  func(s *donav1.ConfigSnapshot) { s.Plan = &donav1.Plan{Algorithm: 99} },
+		"ALGORITHM_UNSPECIFIED":             func(s *donav1.ConfigSnapshot) { s.Plan = &donav1.Plan{} },
+		`endpoint id "a"`:                   func(s *donav1.ConfigSnapshot) { s.Endpoints = append(s.Endpoints, s.Endpoints[0]) },
+		`duplicate variant "v1"`:            func(s *donav1.ConfigSnapshot) { s.Weights = append(s.Weights, s.Weights[1]) },
+		`duplicate flag "f"`:                func(s *donav1.ConfigSnapshot) { s.Flags = []*donav1.FlagRule{{Flag: "f"}, {Flag: "f"}} },
+		`empty or duplicate endpoint id ""`: func(s *donav1.ConfigSnapshot) { s.Endpoints[0].Id = "" },
 	} {
 		s := snapshot(t)
 		change(s)

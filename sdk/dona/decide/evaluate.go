@@ -84,5 +84,5 @@ func (p *Program) unusable(h hit) string {
 	if h.variant >= 0 && p.variants[h.variant].quarantined {
 		return "is quarantined"
 	}
-	return "has no endpoint that may serve"
+	return "has no eligible endpoint"
 }

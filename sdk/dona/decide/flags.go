@@ -231,9 +231,9 @@ func (c *compiler) flag(f *donav1.FlagRule) flag {
 	}
 	switch {
 	case f.GetHashVersion() > 1:
-		return broken("hash_version %d is unknown: this client has 1", f.GetHashVersion())
+		return broken("unsupported hash_version %d; this client supports 1", f.GetHashVersion())
 	case f.GetRolloutPercent() > 100:
-		return broken("rollout_percent is %d: allowed are 0 to 100", f.GetRolloutPercent())
+		return broken("rollout_percent must be between 0 and 100, got %d", f.GetRolloutPercent())
 	case f.GetRolloutFraction() >= bucket.PerPercent || out.limit > bucket.Buckets:
 		return broken("rollout_fraction must be between 0 and 99, and 0 at 100%%, got %d", f.GetRolloutFraction())
 	case out.limit > 0 && f.GetRolloutVariant() == "":

@@ -62,7 +62,7 @@ func (p *Program) hashedBy(key uint64) string {
 		by = p.hash.String()
 	}
 	if key == 0 {
-		return fmt.Sprintf(" by %s, which the request has not: at random", by)
+		return fmt.Sprintf(" by %s (missing from the request, so random)", by)
 	}
 	return " by " + by
 }

@@ -101,8 +101,8 @@ func TestExplainHash(t *testing.T) {
 		want string
 	}{
 		{hashBy(donav1.HashPolicy_SOURCE_UNIT, ""), "user-1", "CONSISTENT_HASH by unit among 20 of 20"},
-		{hashBy(donav1.HashPolicy_SOURCE_UNIT, ""), "", "CONSISTENT_HASH by unit, which the request has not: at random among 20 of 20"},
-		{hashBy(donav1.HashPolicy_SOURCE_ATTRIBUTE, "cart"), "user-1", "CONSISTENT_HASH by attribute cart, which the request has not"},
+		{hashBy(donav1.HashPolicy_SOURCE_UNIT, ""), "", "CONSISTENT_HASH by unit (missing from the request, so random) among 20 of 20"},
+		{hashBy(donav1.HashPolicy_SOURCE_ATTRIBUTE, "cart"), "user-1", "CONSISTENT_HASH by attribute cart (missing from the request"},
 		{&donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_RANDOM}, "user-1", "RANDOM among 20 of 20"},
 	} {
 		trace := planned(t, tc.plan).Explain(decide.Request{Unit: tc.unit})

@@ -144,7 +144,7 @@ func (c *compiler) endpoints(s *donav1.ConfigSnapshot, loads *plan.Loads) error 
 	ids := make(map[string]struct{}, n)
 	for _, e := range s.GetEndpoints() {
 		if _, twice := ids[e.GetId()]; twice || e.GetId() == "" {
-			return fmt.Errorf("endpoint id %q is empty or there twice", e.GetId())
+			return fmt.Errorf("empty or duplicate endpoint id %q", e.GetId())
 		}
 		ids[e.GetId()] = struct{}{}
 		i, known := c.variants[e.GetVariant()]
@@ -181,7 +181,7 @@ func (c *compiler) weights(s *donav1.ConfigSnapshot) error {
 	seen := map[string]struct{}{}
 	for _, w := range s.GetWeights() {
 		if _, twice := seen[w.GetVariant()]; twice {
-			return fmt.Errorf("variant %q is twice in the weights", w.GetVariant())
+			return fmt.Errorf("duplicate variant %q in the weights", w.GetVariant())
 		}
 		seen[w.GetVariant()] = struct{}{}
 		share := w.GetWeight()
@@ -200,7 +200,7 @@ func (c *compiler) flags(s *donav1.ConfigSnapshot) error {
 	slices.SortFunc(c.p.flags, func(a, b flag) int { return cmp.Compare(a.key, b.key) })
 	for i := range c.p.flags {
 		if i > 0 && c.p.flags[i].key == c.p.flags[i-1].key {
-			return fmt.Errorf("flag %q is there twice", c.p.flags[i].key)
+			return fmt.Errorf("duplicate flag %q", c.p.flags[i].key)
 		}
 	}
 	c.p.byKey = make(map[string]int32, len(c.p.flags))
@@ -258,7 +258,7 @@ func (p *Program) newPool(members []int32) *pool {
 	}
 	picker, err := plan.New(p.plan, candidates, rand.Uint64())
 	if err != nil {
-		panic("decide: a plan that was checked is refused: " + err.Error())
+		panic("decide: validated plan was rejected: " + err.Error())
 	}
 	return &pool{picker: picker, members: members}
 }

@@ -100,7 +100,7 @@ func (t *Trace) residency(p *Program, v *View) {
 			detail = append(detail, line)
 		}
 	}
-	t.add("residency", fmt.Sprintf("%d of %d endpoints may serve", v.legal, len(p.endpoints)), detail...)
+	t.add("residency", fmt.Sprintf("%d of %d endpoints are eligible", v.legal, len(p.endpoints)), detail...)
 }
 
 func (t *Trace) flagOff(f *flag) {
@@ -108,7 +108,7 @@ func (t *Trace) flagOff(f *flag) {
 		t.add("flag "+f.key, "disabled: REASON_DISABLED")
 		return
 	}
-	t.add("flag "+f.key, "broken: REASON_ERROR", f.why)
+	t.add("flag "+f.key, "invalid: REASON_ERROR", f.why)
 }
 
 // passed notes flags that do not take the request.
@@ -123,7 +123,7 @@ func (t *Trace) passed(flags []flag, req *Request) {
 }
 
 func (t *Trace) flagMissed(f *flag, req *Request) {
-	t.add("flag "+f.key, "does not take the request: REASON_DEFAULT", append(f.mistyped(req), f.cohort(req))...)
+	t.add("flag "+f.key, "no match: REASON_DEFAULT", append(f.mistyped(req), f.cohort(req))...)
 }
 
 // mistyped names the rules that found an attribute of another type than they take.
@@ -141,10 +141,10 @@ func (f *flag) mistyped(req *Request) (lines []string) {
 				takes = r.matcher.Takes()
 			}
 		case r.operator != donav1.TargetingRule_OPERATOR_EXISTS && a.kind != attributeString:
-			takes = "a text"
+			takes = "a string"
 		}
 		if takes != "" {
-			lines = append(lines, fmt.Sprintf("targeting[%d]: %s is not %s, which %s takes", i, r.attribute, takes, r.operatorName()))
+			lines = append(lines, fmt.Sprintf("targeting[%d]: %s is not %s, which %s requires", i, r.attribute, takes, r.operatorName()))
 		}
 	}
 	return lines
@@ -153,7 +153,7 @@ func (f *flag) mistyped(req *Request) (lines []string) {
 func (r *rule) operatorName() string { return strings.TrimPrefix(r.operator.String(), "OPERATOR_") }
 
 func (t *Trace) flagUnusable(p *Program, f *flag, h hit) {
-	t.add("flag "+f.key, fmt.Sprintf("gives %s, which %s: REASON_ERROR, the next flag decides", f.given(h), p.unusable(h)))
+	t.add("flag "+f.key, fmt.Sprintf("selects %s, which %s: REASON_ERROR, flag skipped", f.given(h), p.unusable(h)))
 }
 
 func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
@@ -164,10 +164,10 @@ func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
 		if len(r.texts) > 0 {
 			rule += " " + strings.Join(r.texts, ", ")
 		}
-		t.add("flag "+f.key, "gives "+name+": REASON_TARGETING_MATCH", rule)
+		t.add("flag "+f.key, "selects "+name+": REASON_TARGETING_MATCH", rule)
 		return
 	}
-	t.add("flag "+f.key, "gives "+name+": REASON_SPLIT", f.cohort(req))
+	t.add("flag "+f.key, "selects "+name+": REASON_SPLIT", f.cohort(req))
 }
 
 func (f *flag) cohort(req *Request) string {
@@ -203,9 +203,9 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 		}
 		switch {
 		case w.weight == 0 && !w.standby:
-			line += ": never by weight"
+			line += ": no weighted traffic"
 		case w.variant < 0 || v.pools[w.variant] == nil:
-			line += ": no endpoint that may serve"
+			line += ": no eligible endpoint"
 		case p.variants[w.variant].quarantined:
 			line += ": quarantined"
 		}
@@ -219,12 +219,12 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 		t.add("weights", "none usable", detail...)
 		return
 	}
-	how := "drawn at random"
+	how := "chosen at random"
 	if sticky {
 		how = "by bucket of " + p.weightsKey
 	}
-	t.add("weights", fmt.Sprintf("gives %s", p.variants[chosen.variant].name),
-		append(detail, fmt.Sprintf("place %d of %d, %s", place, bucket.Buckets, how))...)
+	t.add("weights", fmt.Sprintf("selects %s", p.variants[chosen.variant].name),
+		append(detail, fmt.Sprintf("position %d of %d, %s", place, bucket.Buckets, how))...)
 }
 
 func (t *Trace) picked(p *Program, from *pool, key uint64, endpoint int32) {

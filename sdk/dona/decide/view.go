@@ -164,17 +164,17 @@ func (p *Program) newView(requested, ingress []string) *View {
 
 func (p *Program) prepareErrors(v *View) {
 	unavailable := func(why string) error { return &UnavailableError{Service: p.service, Why: why} }
-	v.nothing = refusal{KindUnavailable, unavailable("it has no endpoint that takes requests")}
+	v.nothing = refusal{KindUnavailable, unavailable("no endpoint is accepting requests")}
 	if v.constrained {
 		v.nothing = refusal{KindDenied, &DeniedError{Service: p.service, Policy: p.policy, RuleID: p.ruleID,
 			Requested: v.requested, Ingress: v.ingress, Allowed: v.allowed}}
 	}
-	why := "each variant with an endpoint is quarantined"
+	why := "all variants with endpoints are quarantined"
 	if len(p.weights) > 0 {
-		why = "no variant with weight has an endpoint that may serve"
+		why = "no variant with weight has an eligible endpoint"
 	}
 	v.noVariant = unavailable(why)
-	v.noneLeft = unavailable("no endpoint of the variant is left: the others were tried or the plan gives them nothing")
+	v.noneLeft = unavailable("all eligible endpoints were already tried or have no weight in the plan")
 }
 
 // intersect returns what is in every non-empty list, in the order of the first.

@@ -45,7 +45,7 @@ type connection struct {
 func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	found, ok := s.ResolverState.Attributes.Value(foundKey{}).(*found)
 	if !ok {
-		err := fmt.Errorf("the balancer %s needs its own resolver: give grpc.NewClient a target %s:///<service>", Scheme, Scheme)
+		err := fmt.Errorf("the %s balancer needs its own resolver; use a target of the form %s:///<service>", Scheme, Scheme)
 		b.ResolverError(err)
 		return err
 	}

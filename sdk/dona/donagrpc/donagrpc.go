@@ -87,7 +87,7 @@ func (sharedBuilder) Scheme() string { return Scheme }
 func (sharedBuilder) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
 	b := shared.Load()
 	if b == nil {
-		return nil, fmt.Errorf("target %.200q: no client: call donagrpc.Use first, or give the connection the option grpc.WithResolvers(donagrpc.Resolver(client, …))", target.URL.String())
+		return nil, fmt.Errorf("target %.200q has no client; call donagrpc.Use first, or dial with grpc.WithResolvers(donagrpc.Resolver(client, …))", target.URL.String())
 	}
 	return b.Build(target, cc, opts)
 }
@@ -115,7 +115,7 @@ func (b *builder) Scheme() string { return Scheme }
 
 func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	if target.URL.Host != "" || target.Endpoint() == "" {
-		return nil, fmt.Errorf("target %.200q: allowed is %s:///<service>; the hosts are those that the client was dialled with", target.URL.String(), Scheme)
+		return nil, fmt.Errorf("target %.200q must have the form %s:///<service>; pass host addresses to dona.Dial", target.URL.String(), Scheme)
 	}
 	text, err := serviceConfig(b.config.ServiceConfig)
 	if err != nil {
@@ -143,12 +143,12 @@ func serviceConfig(text string) (string, error) {
 	config := map[string]json.RawMessage{}
 	if text != "" {
 		if err := json.Unmarshal([]byte(text), &config); err != nil {
-			return "", fmt.Errorf("Config.ServiceConfig: allowed is a JSON object: %w", err)
+			return "", fmt.Errorf("Config.ServiceConfig must be a JSON object: %w", err)
 		}
 	}
 	for _, name := range []string{"loadBalancingConfig", "loadBalancingPolicy"} {
 		if _, there := config[name]; there {
-			return "", fmt.Errorf("Config.ServiceConfig: %s: not allowed, the balancer is %s: take it out", name, Scheme)
+			return "", fmt.Errorf("Config.ServiceConfig must not set %s; the balancer is always %s", name, Scheme)
 		}
 	}
 	config["loadBalancingConfig"] = json.RawMessage(`[{"` + Scheme + `":{}}]`)

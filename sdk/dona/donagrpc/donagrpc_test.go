@@ -251,8 +251,8 @@ func TestUseAndTargets(t *testing.T) {
 		t.Errorf("a stock connection: %v", err)
 	}
 	for target, text := range map[string]string{
-		"dona://127.0.0.1:7600/checkout": "allowed is dona:///<service>",
-		"dona:///":                       "allowed is dona:///<service>",
+		"dona://127.0.0.1:7600/checkout": "must have the form dona:///<service>",
+		"dona:///":                       "must have the form dona:///<service>",
 		"dona:///Check Out":              "Check Out",
 	} {
 		if err := try(target); err == nil || !strings.Contains(err.Error(), text) {
@@ -260,8 +260,8 @@ func TestUseAndTargets(t *testing.T) {
 		}
 	}
 	for config, text := range map[string]string{
-		`{`: "allowed is a JSON object",
-		`{"loadBalancingConfig":[{"round_robin":{}}]}`: "take it out",
+		`{`: "must be a JSON object",
+		`{"loadBalancingConfig":[{"round_robin":{}}]}`: "must not set loadBalancingConfig",
 		`{"methodConfig":7}`:                           "Config.ServiceConfig",
 	} {
 		err := try("dona:///checkout", grpc.WithResolvers(donagrpc.Resolver(client, donagrpc.Config{ServiceConfig: config})))

@@ -166,12 +166,12 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 	if mapped {
 		var there bool
 		if value, there = values[e.Variant]; !there {
-			return fail(of.NewGeneralResolutionError(fmt.Sprintf("flag %s gives variant %s, for which Config.Values has no value: add it", flag, e.Variant)))
+			return fail(of.NewGeneralResolutionError(fmt.Sprintf("flag %s selects variant %s, which is missing from Config.Values", flag, e.Variant)))
 		}
 	}
 	got, ok := read(value, mapped)
 	if !ok {
-		return fail(of.NewTypeMismatchResolutionError(fmt.Sprintf("flag %s gives variant %s with the value %v, which is not of the type asked for: ask for another type, or give the variant a value in Config.Values", flag, e.Variant, value)))
+		return fail(of.NewTypeMismatchResolutionError(fmt.Sprintf("flag %s selects variant %s, whose value %v is not of the requested type; request another type or set the value in Config.Values", flag, e.Variant, value)))
 	}
 	out.Value, out.Variant = got, e.Variant
 	return out

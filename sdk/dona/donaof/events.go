@@ -101,7 +101,7 @@ func (p *Provider) tell(ctx context.Context, ended chan<- struct{}, ready bool, 
 		switch {
 		case !ready:
 		case now.Stale && (!stale || again):
-			why := "no host confirms the flags"
+			why := "flags are stale: not in sync with any host"
 			if now.Problem != nil {
 				why = now.Problem.Error()
 			}

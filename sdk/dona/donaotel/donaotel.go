@@ -74,7 +74,7 @@ func Start(ctx context.Context) (*Telemetry, error) {
 	}
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_PROTOCOL", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_METRICS_PROTOCOL"} {
 		if v := os.Getenv(name); v != "" && v != "grpc" {
-			return nil, fmt.Errorf("%s is %.40q: allowed is grpc; for another protocol make the providers yourself and use NewObserver", name, v)
+			return nil, fmt.Errorf("%s must be grpc, got %.40q; for another protocol, pass your own providers to NewObserver", name, v)
 		}
 	}
 	spans, err := otlptracegrpc.New(ctx)
@@ -117,12 +117,12 @@ type observer struct {
 func NewObserver(traces trace.TracerProvider, metrics metric.MeterProvider) (dona.Observer, error) {
 	meter := metrics.Meter(scope)
 	decisions, err := meter.Int64Counter("dona.decisions", metric.WithUnit("{decision}"),
-		metric.WithDescription("Decisions, by what decided and what came out."))
+		metric.WithDescription("Routing decisions by kind and result."))
 	if err != nil {
 		return nil, fmt.Errorf("metric dona.decisions: %w", err)
 	}
 	durations, err := meter.Float64Histogram("dona.call.duration", metric.WithUnit("s"),
-		metric.WithDescription("How long calls took that were sent, as who called measured it."),
+		metric.WithDescription("Duration of completed calls, measured by the caller."),
 		metric.WithExplicitBucketBoundaries(0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10))
 	if err != nil {
 		return nil, fmt.Errorf("metric dona.call.duration: %w", err)

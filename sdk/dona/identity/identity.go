@@ -64,7 +64,7 @@ func ClientTLS(source Source) *tls.Config {
 		}
 		name, host := strings.CutPrefix(id.Path(), "/host/")
 		if !host || strings.Contains(name, "/") || id.TrustDomain() != mine.ID.TrustDomain() {
-			return fmt.Errorf("the peer is %s, no host of %s", id, mine.ID.TrustDomain())
+			return fmt.Errorf("peer %s is not a host in trust domain %s", id, mine.ID.TrustDomain())
 		}
 		return nil
 	})
@@ -123,7 +123,7 @@ func renewAt(ctx context.Context, address string, source Source) (*SVID, error) 
 	defer func() { _ = conn.Close() }()
 	s, err := issue(ctx, conn, &donav1.IssueSvidRequest{})
 	if err == nil && s.ID() != mine.ID {
-		err = fmt.Errorf("it is for %s", s.ID())
+		err = fmt.Errorf("SVID was issued for %s", s.ID())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("renewal at %s: %w", address, err)

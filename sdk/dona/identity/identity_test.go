@@ -225,7 +225,7 @@ func TestHostAway(t *testing.T) {
 	until(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
 	until(t, "the reason to be told", func() bool {
 		_, err := r.GetX509SVID()
-		return strings.Contains(err.Error(), "has expired at") && strings.Contains(err.Error(), "could not be renewed: ")
+		return strings.Contains(err.Error(), "expired at") && strings.Contains(err.Error(), "could not be renewed: ")
 	})
 	h.comeBack()
 	back := time.Now()

@@ -93,7 +93,7 @@ func (r *Rotating) Current() (*SVID, <-chan struct{}) {
 func (r *Rotating) GetX509SVID() (*x509svid.SVID, error) {
 	s := r.now.Load()
 	if !time.Now().Before(s.Expires()) {
-		err := fmt.Errorf("the SVID of %s has expired at %s", s.ID(), s.Expires().UTC().Format(time.RFC3339))
+		err := fmt.Errorf("the SVID of %s expired at %s", s.ID(), s.Expires().UTC().Format(time.RFC3339))
 		if why := r.failed.Load(); why != nil {
 			err = fmt.Errorf("%w, and could not be renewed: %w", err, *why)
 		}
@@ -119,13 +119,13 @@ func (r *Rotating) first(ctx context.Context) error {
 			return nil
 		}
 		if r.config.Token == nil {
-			return fmt.Errorf("there is no token, and on disk no valid SVID: %w", err)
+			return fmt.Errorf("no enrolment token and no valid SVID on disk: %w", err)
 		}
 		if !errors.Is(err, os.ErrNotExist) {
-			r.config.Log.Warn("the SVID on disk is not used", "error", err)
+			r.config.Log.Warn("ignoring the SVID on disk", "error", err)
 		}
 	} else if r.config.Token == nil {
-		return errors.New("there is no token to get an SVID with")
+		return errors.New("an enrolment token is required to obtain an SVID")
 	}
 	wait := leastWait
 	var last error // why there is none yet, which a try that was cut short does not know
@@ -163,7 +163,7 @@ func (r *Rotating) meant(s *SVID) error {
 		want = "/" + c.Path
 	}
 	if want != "" && s.ID().Path() != want {
-		return fmt.Errorf("it is for %s", s.ID())
+		return fmt.Errorf("SVID was issued for %s", s.ID())
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func (r *Rotating) run(ctx context.Context) {
 		r.failed.Store(&err)
 		wait = backOff(wait, lifeOf(before))
 		next = time.Now().Round(0).Add(jitter(wait))
-		r.config.Log.Warn("the SVID could not be renewed; it serves until it expires", "expires", before.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
+		r.config.Log.Warn("SVID renewal failed", "expires", before.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
 	}
 }
 
@@ -240,7 +240,7 @@ func (r *Rotating) rotate(ctx context.Context) error {
 	}
 	if r.config.Token == nil {
 		if err == nil {
-			err = errors.New("the SVID has expired, and there is no token to get another one with")
+			err = errors.New("the SVID has expired; an enrolment token is required to obtain a new one")
 		}
 		return err
 	}
@@ -274,6 +274,6 @@ func (r *Rotating) set(s *SVID) {
 		return
 	}
 	if err := Save(r.config.Dir, s); err != nil {
-		r.config.Log.Warn("the SVID cannot be kept on disk", "dir", r.config.Dir, "error", err)
+		r.config.Log.Warn("failed to save the SVID to disk", "dir", r.config.Dir, "error", err)
 	}
 }

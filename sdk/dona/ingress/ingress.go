@@ -34,15 +34,15 @@ const MaxPrefix = 1 << 10
 const maxHost = 253
 
 var (
-	errHost   = errors.New("allowed are a DNS name in lower case, and *. with such a name, without a port")
-	errPrefix = errors.New("allowed is a path as a program sees it: it begins with /, has no empty, . or .. segment, none of ? # % \\, and no / at its end")
+	errHost   = errors.New("must be a lower-case DNS name without a port, optionally prefixed with *.")
+	errPrefix = errors.New("must be a decoded path that begins with / and has no trailing /, no empty, . or .. segment, and none of ? # % \\")
 )
 
 // CheckHost says what is wrong with a rule's host; nil when nothing is.
 func CheckHost(host string) error {
 	name := strings.TrimPrefix(host, "*.")
 	if len(host) > maxHost {
-		return fmt.Errorf("it has %d bytes, at most %d are allowed", len(host), maxHost)
+		return fmt.Errorf("must be at most %[2]d bytes, got %[1]d", len(host), maxHost)
 	}
 	for label := range strings.SplitSeq(name, ".") {
 		ok := len(label) >= 1 && len(label) <= 63 && label[0] != '-' && label[len(label)-1] != '-'
@@ -60,7 +60,7 @@ func CheckHost(host string) error {
 // CheckPrefix says what is wrong with a rule's path prefix; nil when nothing is.
 func CheckPrefix(prefix string) error {
 	if len(prefix) > MaxPrefix {
-		return fmt.Errorf("it has %d bytes, at most %d are allowed", len(prefix), MaxPrefix)
+		return fmt.Errorf("must be at most %[2]d bytes, got %[1]d", len(prefix), MaxPrefix)
 	}
 	control := func(r rune) bool { return r < 0x20 || r == 0x7f }
 	if !strings.HasPrefix(prefix, "/") || path.Clean(prefix) != prefix || !utf8.ValidString(prefix) ||
@@ -102,7 +102,7 @@ func (t *Table) add(r Rule) error {
 		return fmt.Errorf("path prefix: %w", err)
 	}
 	if r.Service == "" {
-		return errors.New("it names no service")
+		return errors.New("service is required")
 	}
 	hosts, host := t.exact, r.Host
 	if below, ok := strings.CutPrefix(r.Host, "*"); ok {

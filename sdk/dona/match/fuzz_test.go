@@ -235,7 +235,7 @@ func FuzzPattern(f *testing.F) {
 		left := MaxPatterns
 		ours, wrong := parsePattern(value, &left)
 		if wrong != "" {
-			if err == nil && !strings.Contains(wrong, "counted out") {
+			if err == nil && !strings.Contains(wrong, "pattern expands to") {
 				t.Fatalf("%q is refused: %s", value, wrong)
 			}
 			return

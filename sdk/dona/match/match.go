@@ -76,7 +76,7 @@ func Check(rules []*donav1.TargetingRule) error {
 // flag cannot be followed.
 func Compile(rules []*donav1.TargetingRule) ([]*Matcher, error) {
 	if len(rules) > MaxRules {
-		return nil, &Error{"targeting", fmt.Sprintf("has %d rules: allowed are at most %d", len(rules), MaxRules)}
+		return nil, &Error{"targeting", fmt.Sprintf("has %d rules; the limit is %d", len(rules), MaxRules)}
 	}
 	out := make([]*Matcher, len(rules))
 	left := MaxPatterns
@@ -95,25 +95,25 @@ func Compile(rules []*donav1.TargetingRule) ([]*Matcher, error) {
 func compile(r *donav1.TargetingRule, left *int) (*Matcher, *Error) {
 	op, values := r.GetOperator(), r.GetValues()
 	if r.GetAttribute() == "" {
-		return nil, &Error{"attribute", "is empty: it names the request attribute to look at"}
+		return nil, &Error{"attribute", "is empty; specify the request attribute to match"}
 	}
 	if _, known := donav1.TargetingRule_Operator_name[int32(op)]; !known {
-		return nil, &Error{"operator", fmt.Sprintf("is %d, which is not known: known are %s", op, operators())}
+		return nil, &Error{"operator", fmt.Sprintf("is %d, which is unknown; supported operators are %s", op, operators())}
 	}
 	if r.GetVariant() == "" {
-		return nil, &Error{"variant", "is empty: it names the variant that the rule gives"}
+		return nil, &Error{"variant", "is empty; specify the variant that the rule selects"}
 	}
 	if op == donav1.TargetingRule_OPERATOR_EXISTS {
 		if len(values) > 0 {
-			return nil, &Error{"values", fmt.Sprintf("has %d values: EXISTS takes none", len(values))}
+			return nil, &Error{"values", fmt.Sprintf("has %d values; EXISTS accepts none", len(values))}
 		}
 		return nil, nil
 	}
 	switch n := len(values); {
 	case n == 0:
-		return nil, &Error{"values", "is empty: at least one value is compared with the attribute"}
+		return nil, &Error{"values", "is empty; at least one value is required"}
 	case n > MaxValues:
-		return nil, &Error{"values", fmt.Sprintf("has %d values: allowed are at most %d", n, MaxValues)}
+		return nil, &Error{"values", fmt.Sprintf("has %d values; the limit is %d", n, MaxValues)}
 	}
 	var m *Matcher
 	if !membership(op) {
@@ -122,7 +122,7 @@ func compile(r *donav1.TargetingRule, left *int) (*Matcher, *Error) {
 	for i, v := range values {
 		wrong := ""
 		if len(v) > MaxValueLen {
-			wrong = fmt.Sprintf("has %d bytes: allowed are at most %d", len(v), MaxValueLen)
+			wrong = fmt.Sprintf("has %d bytes; the limit is %d", len(v), MaxValueLen)
 		} else if m != nil {
 			wrong = m.add(v, left)
 		}
@@ -158,30 +158,30 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 	switch m.operator {
 	case donav1.TargetingRule_OPERATOR_STARTS_WITH, donav1.TargetingRule_OPERATOR_ENDS_WITH, donav1.TargetingRule_OPERATOR_CONTAINS:
 		if v == "" {
-			return "is empty and would match every text: use EXISTS for that"
+			return "is empty and would match every string; use EXISTS instead"
 		}
 		m.texts = append(m.texts, v)
 	case donav1.TargetingRule_OPERATOR_NUM_LT, donav1.TargetingRule_OPERATOR_NUM_LE, donav1.TargetingRule_OPERATOR_NUM_GT, donav1.TargetingRule_OPERATOR_NUM_GE:
 		n, ok := parseNumber(v)
 		if !ok {
-			return fmt.Sprintf("is %s: %s takes a number as in JSON (18, -2.5, 1e6) that a 64-bit float can come near", quote(v), name(m.operator))
+			return fmt.Sprintf("is %s: %s requires a JSON number (18, -2.5, 1e6) within the range of a 64-bit float", quote(v), name(m.operator))
 		}
 		m.numbers = append(m.numbers, n)
 	case donav1.TargetingRule_OPERATOR_SEMVER_LT, donav1.TargetingRule_OPERATOR_SEMVER_GE:
 		n, ok := parseVersion(v)
 		if !ok {
-			return fmt.Sprintf("is %s: %s takes a semantic version (1.2.3, v1.2.3-rc.1), all three numbers without leading zeros", quote(v), name(m.operator))
+			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three numbers and no leading zeros", quote(v), name(m.operator))
 		}
 		m.versions = append(m.versions, n)
 	case donav1.TargetingRule_OPERATOR_CIDR:
 		n, ok := parsePrefix(v)
 		if !ok {
-			return fmt.Sprintf("is %s: CIDR takes a prefix (10.0.0.0/8, 2001:db8::/32) or an address, without a zone", quote(v))
+			return fmt.Sprintf("is %s: CIDR requires a prefix (10.0.0.0/8, 2001:db8::/32) or an address, without a zone", quote(v))
 		}
 		m.prefixes = append(m.prefixes, n)
 	case donav1.TargetingRule_OPERATOR_MATCHES:
 		if v == "" {
-			return "is empty and would match every text: use EXISTS for that"
+			return "is empty and would match every string; use EXISTS instead"
 		}
 		p, wrong := parsePattern(v, left)
 		if wrong != "" {
@@ -202,7 +202,7 @@ func (m *Matcher) Takes() string {
 	case m.prefixes != nil:
 		return "an IP address"
 	}
-	return "a text"
+	return "a string"
 }
 
 // Text judges a text attribute.

@@ -20,7 +20,7 @@ func parsePattern(s string, left *int) (p *regexp.Regexp, wrong string) {
 	}
 	n := steps(tree)
 	if n > *left {
-		return nil, fmt.Sprintf("it has %d steps with its repetitions counted out: the patterns of a flag may have %d together, and %d are left", n, MaxPatterns, *left)
+		return nil, fmt.Sprintf("pattern expands to %d steps; the limit for all patterns of a flag is %d, of which %d are left", n, MaxPatterns, *left)
 	}
 	p, err = regexp.Compile(s)
 	if err != nil { // the same parser said yes

@@ -84,7 +84,7 @@ func Full(f *donav1.ConfigSnapshot) (*Snapshot, error) {
 
 func (t *tally) verify(f *donav1.ConfigSnapshot) error {
 	if sum := t.sum.Checksum(t.count); !bytes.Equal(sum[:], f.GetChecksum()) {
-		return fmt.Errorf("checksum of version %d is %x, announced was %.32x", f.GetVersion(), sum, f.GetChecksum())
+		return fmt.Errorf("checksum of version %d is %x, expected %.32x", f.GetVersion(), sum, f.GetChecksum())
 	}
 	return nil
 }
@@ -106,11 +106,11 @@ func (s *Snapshot) Apply(f *donav1.ConfigSnapshot) (*Snapshot, error) {
 	case f.GetForm() != donav1.ConfigSnapshot_FORM_DELTA:
 		return nil, fmt.Errorf("form is %s, not FORM_DELTA", f.GetForm())
 	case f.GetService() != old.GetService():
-		return nil, fmt.Errorf("delta is of service %.80q, held is %s", f.GetService(), old.GetService())
+		return nil, fmt.Errorf("delta is for service %.80q, expected %s", f.GetService(), old.GetService())
 	case f.GetBaseVersion() != old.GetVersion():
-		return nil, fmt.Errorf("delta to version %d is against version %d, held is %d", f.GetVersion(), f.GetBaseVersion(), old.GetVersion())
+		return nil, fmt.Errorf("delta to version %d is against version %d, but the current version is %d", f.GetVersion(), f.GetBaseVersion(), old.GetVersion())
 	case f.GetVersion() <= old.GetVersion():
-		return nil, fmt.Errorf("delta leads from version %d to %d, which is not newer", old.GetVersion(), f.GetVersion())
+		return nil, fmt.Errorf("delta goes from version %d to %d, which is not newer", old.GetVersion(), f.GetVersion())
 	}
 	t := s.tally
 	next := &donav1.ConfigSnapshot{
@@ -156,7 +156,7 @@ func replace(next, f *donav1.ConfigSnapshot, t *tally) error {
 		case donav1.ConfigSnapshot_SECTION_WEIGHTS, donav1.ConfigSnapshot_SECTION_RESIDENCY,
 			donav1.ConfigSnapshot_SECTION_PLAN, donav1.ConfigSnapshot_SECTION_QUARANTINED_VARIANTS:
 		default:
-			return fmt.Errorf("delta replaces section %s (%d): this client knows no such section", section, section)
+			return fmt.Errorf("delta replaces unknown section %s (%d)", section, section)
 		}
 		named[section] = true
 	}
@@ -173,7 +173,7 @@ func replace(next, f *donav1.ConfigSnapshot, t *tally) error {
 	} {
 		switch {
 		case !named[s.section] && s.there:
-			return fmt.Errorf("delta carries %s and does not say that it replaces what is held", s.section)
+			return fmt.Errorf("delta contains %s without marking it as replaced", s.section)
 		case named[s.section]:
 			each(next, s.section, t.remove)
 			s.take()
@@ -231,7 +231,7 @@ func edit[M any](list, put []M, removed []string, k kind[M], t *tally) ([]M, err
 			id = k.id(put[0])
 		}
 		if last != nil && *last == id {
-			return nil, fmt.Errorf("delta names %s %.80q twice", k.name, id)
+			return nil, fmt.Errorf("delta lists %s %.80q twice", k.name, id)
 		}
 		last = &id
 		at, held := slices.BinarySearchFunc(list, id, func(m M, id string) int { return cmp.Compare(k.id(m), id) })
@@ -241,7 +241,7 @@ func edit[M any](list, put []M, removed []string, k kind[M], t *tally) ([]M, err
 		}
 		switch {
 		case gone && !held:
-			return nil, fmt.Errorf("delta removes %s %.80q, which is not held", k.name, id)
+			return nil, fmt.Errorf("delta removes %s %.80q, which does not exist", k.name, id)
 		case gone:
 			removed = removed[1:]
 		default:

@@ -235,21 +235,21 @@ func TestFaults(t *testing.T) {
 
 func TestRefusedDeltas(t *testing.T) {
 	for want, change := range map[string]func(*donav1.ConfigSnapshot){
-		"form is FORM_FULL":           func(d *donav1.ConfigSnapshot) { d.Form = donav1.ConfigSnapshot_FORM_FULL },
-		"is of service":               func(d *donav1.ConfigSnapshot) { d.Service = "other" },
-		"against version 7, held is":  func(d *donav1.ConfigSnapshot) { d.BaseVersion = 7 },
-		"which is not newer":          func(d *donav1.ConfigSnapshot) { d.Version = 1 },
-		"checksum of version 2":       func(d *donav1.ConfigSnapshot) { d.Checksum[3] ^= 1 },
-		"announced was ":              func(d *donav1.ConfigSnapshot) { d.Checksum = nil },
-		"checksum of version 2 is":    func(d *donav1.ConfigSnapshot) { d.Endpoints[0].Address = "10.6.6.6:80" },
-		`removes endpoint "x"`:        func(d *donav1.ConfigSnapshot) { d.RemovedEndpoints = []string{"x"} },
-		`names endpoint "a" twice`:    func(d *donav1.ConfigSnapshot) { d.Endpoints = append(d.Endpoints, d.Endpoints[0]) },
-		`endpoint "a" twice`:          func(d *donav1.ConfigSnapshot) { d.RemovedEndpoints = []string{"a"} },
-		`names flag "f" twice`:        func(d *donav1.ConfigSnapshot) { d.RemovedFlags = []string{"f", "f"} },
-		`removes flag "g"`:            func(d *donav1.ConfigSnapshot) { d.RemovedFlags = []string{"g"} },
-		"carries SECTION_WEIGHTS and": func(d *donav1.ConfigSnapshot) { d.Weights = example(1, nil).Weights },
-		"section 9 (9)":               func(d *donav1.ConfigSnapshot) { d.Replaced = append(d.Replaced, 9) },
-		"SECTION_UNSPECIFIED":         func(d *donav1.ConfigSnapshot) { d.Replaced = append(d.Replaced, 0) },
+		"form is FORM_FULL": func(d *donav1.ConfigSnapshot) { d.Form = donav1.ConfigSnapshot_FORM_FULL },
+		"is for service":    func(d *donav1.ConfigSnapshot) { d.Service = "other" },
+		"against version 7, but the current version is": func(d *donav1.ConfigSnapshot) { d.BaseVersion = 7 },
+		"which is not newer":                            func(d *donav1.ConfigSnapshot) { d.Version = 1 },
+		"checksum of version 2":                         func(d *donav1.ConfigSnapshot) { d.Checksum[3] ^= 1 },
+		"expected ":                                     func(d *donav1.ConfigSnapshot) { d.Checksum = nil },
+		"checksum of version 2 is":                      func(d *donav1.ConfigSnapshot) { d.Endpoints[0].Address = "10.6.6.6:80" },
+		`removes endpoint "x"`:                          func(d *donav1.ConfigSnapshot) { d.RemovedEndpoints = []string{"x"} },
+		`lists endpoint "a" twice`:                      func(d *donav1.ConfigSnapshot) { d.Endpoints = append(d.Endpoints, d.Endpoints[0]) },
+		`endpoint "a" twice`:                            func(d *donav1.ConfigSnapshot) { d.RemovedEndpoints = []string{"a"} },
+		`lists flag "f" twice`:                          func(d *donav1.ConfigSnapshot) { d.RemovedFlags = []string{"f", "f"} },
+		`removes flag "g"`:                              func(d *donav1.ConfigSnapshot) { d.RemovedFlags = []string{"g"} },
+		"contains SECTION_WEIGHTS without":              func(d *donav1.ConfigSnapshot) { d.Weights = example(1, nil).Weights },
+		"section 9 (9)":                                 func(d *donav1.ConfigSnapshot) { d.Replaced = append(d.Replaced, 9) },
+		"SECTION_UNSPECIFIED":                           func(d *donav1.ConfigSnapshot) { d.Replaced = append(d.Replaced, 0) },
 	} {
 		held, err := mirror.Full(full(example(1, nil)))
 		if err != nil {

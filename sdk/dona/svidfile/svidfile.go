@@ -161,7 +161,7 @@ func (s *Source) look() error {
 		return s.at.in(err)
 	}
 	if was := s.ID(); now.svid.ID != was {
-		return s.at.in(fmt.Errorf("%s holds %s, it was %s: an identity that is in use cannot become another one", s.at.names[0], now.svid.ID, was))
+		return s.at.in(fmt.Errorf("%s contains %s instead of %s; the identity cannot change while in use", s.at.names[0], now.svid.ID, was))
 	}
 	s.current.Store(now)
 	s.seen = seen
@@ -227,7 +227,7 @@ func private(path string, mask os.FileMode, do, cure string) error {
 		return err
 	}
 	if mode := info.Mode().Perm(); runtime.GOOS != "windows" && mode&mask != 0 {
-		return fmt.Errorf("%s has mode %04o, others than its owner must not be able to %s it: %s %s", path, mode, do, cure, path)
+		return fmt.Errorf("%s has mode %04o, but only its owner may %s it; run %s %s", path, mode, do, cure, path)
 	}
 	return nil
 }
@@ -251,17 +251,17 @@ func (f files) identity(now time.Time) (*identity, error) {
 	}
 	svid, err := x509svid.Parse(f.cert, f.key)
 	if err != nil {
-		return nil, fmt.Errorf("%s and %s do not make an SVID: %w", f.names[0], f.names[1], plain(err))
+		return nil, fmt.Errorf("%s and %s are not a valid SVID: %w", f.names[0], f.names[1], plain(err))
 	}
 	if end := svid.Certificates[0].NotAfter; now.After(end) {
-		return nil, fmt.Errorf("%s has expired at %s: get another one, for a token with dona svid issue, or from whoever issued it", f.names[0], end.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%s expired at %s; obtain a new one with dona svid issue and a token, or from its issuer", f.names[0], end.UTC().Format(time.RFC3339))
 	}
 	bundle, err := x509bundle.Parse(svid.ID.TrustDomain(), f.bundle)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.names[2], plain(err))
 	}
 	if _, _, err := x509svid.Verify(svid.Certificates, bundle, x509svid.WithTime(now)); err != nil {
-		return nil, fmt.Errorf("%s does not hold for %s: %w", f.names[0], f.names[2], plain(err))
+		return nil, fmt.Errorf("%s fails verification against %s: %w", f.names[0], f.names[2], plain(err))
 	}
 	return &identity{svid, bundle}, nil
 }
@@ -275,7 +275,7 @@ func blocks(data []byte, is func(string) bool, most int, what string) error {
 	case len(bytes.TrimSpace(data)) == 0:
 		return errors.New("is empty")
 	case bytes.Contains(data, []byte("-----\r")):
-		return errors.New("has Windows line ends: write it with line feeds alone")
+		return errors.New("has Windows line endings; convert them to LF")
 	}
 	n := 0
 	for rest := data; ; {
@@ -283,15 +283,15 @@ func blocks(data []byte, is func(string) bool, most int, what string) error {
 		block, rest = pem.Decode(rest)
 		switch {
 		case block == nil && n == 0:
-			return errors.New("is not PEM; what is DER is converted by openssl x509 or openssl pkey -inform der")
+			return errors.New("is not PEM; convert DER with openssl x509 or openssl pkey -inform der")
 		case block == nil && len(bytes.TrimSpace(rest)) > 0:
-			return errors.New("has something behind its last PEM block")
+			return errors.New("has trailing data after its last PEM block")
 		case block == nil:
 			return nil
 		case block.Type == "ENCRYPTED PRIVATE KEY" || block.Headers["DEK-Info"] != "":
-			return errors.New("is encrypted: nobody is there to type its password; decrypt it with openssl pkey")
+			return errors.New("is encrypted; decrypt it with openssl pkey")
 		case !is(block.Type):
-			return fmt.Errorf("has a block %.40q: allowed are %s alone", block.Type, what)
+			return fmt.Errorf("has a block %.40q; only %s blocks are allowed", block.Type, what)
 		}
 		if n++; n > most {
 			return fmt.Errorf("has more than %d %s", most, what)

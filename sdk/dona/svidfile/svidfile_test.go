@@ -63,7 +63,7 @@ func TestBadFiles(t *testing.T) {
 		{"words", set("cert.pem", "hello"), "is not PEM"},
 		{"DER", edit("cert.pem", der), "is not PEM"},
 		{"a DER key", edit("key.pem", der), "is not PEM"},
-		{"CRLF", edit("bundle.pem", func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("\n"), []byte("\r\n")) }), "Windows line ends"},
+		{"CRLF", edit("bundle.pem", func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("\n"), []byte("\r\n")) }), "Windows line endings"},
 		{"two keys", edit("key.pem", func(b []byte) []byte { return append(b, b...) }), "more than 1 private key"},
 		{"an encrypted key", set("key.pem", "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n"), "is encrypted"},
 		{"a certificate for a key", func(t *testing.T, dir string) {
@@ -76,7 +76,7 @@ func TestBadFiles(t *testing.T) {
 			fatal(t, err)
 			edit("bundle.pem", func(b []byte) []byte { return append(b, data...) })(t, dir)
 		}, `"PRIVATE KEY"`},
-		{"a tail", edit("cert.pem", func(b []byte) []byte { return append(b, "tail"...) }), "behind its last"},
+		{"a tail", edit("cert.pem", func(b []byte) []byte { return append(b, "tail"...) }), "after its last"},
 		{"1,000 authorities", edit("bundle.pem", func(b []byte) []byte { return bytes.Repeat(b, 1000) }), "more than 100"},
 		{"another key", func(t *testing.T, dir string) {
 			fresh := t.TempDir()
@@ -84,11 +84,11 @@ func TestBadFiles(t *testing.T) {
 			data, err := os.ReadFile(filepath.Join(fresh, "key.pem"))
 			fatal(t, err)
 			fatal(t, os.WriteFile(filepath.Join(dir, "key.pem"), data, 0o600))
-		}, "do not make an SVID"},
+		}, "are not a valid SVID"},
 		{"another bundle", func(t *testing.T, dir string) {
 			svidtest.Source{SVID: ca.Issue("/svc/web"), Bundle: other.Bundle}.Write(t, dir)
-		}, "does not hold for bundle.pem"},
-		{"expired", func(t *testing.T, dir string) { ca.Source("/svc/web", svidtest.Lasting(-time.Second)).Write(t, dir) }, "get another one"},
+		}, "fails verification against bundle.pem"},
+		{"expired", func(t *testing.T, dir string) { ca.Source("/svc/web", svidtest.Lasting(-time.Second)).Write(t, dir) }, "obtain a new one"},
 		{"a CA", func(t *testing.T, dir string) {
 			ca.Source("/svc/web", func(c *x509.Certificate) { c.IsCA = true }).Write(t, dir)
 		}, "CA flag"},
@@ -168,7 +168,7 @@ func TestReload(t *testing.T) {
 		t.Errorf("it has %s", got)
 	}
 	ca.Source("/svc/other").Write(t, dir)
-	refuse("another identity", "cannot become")
+	refuse("another identity", "cannot change")
 	fatal(t, os.Remove(filepath.Join(dir, "key.pem")))
 	refuse("a key that is gone", "no such file")
 	next := svidtest.NewCA(t, "example.org").Source("/svc/web")

@@ -19,7 +19,7 @@ func Parse(target string) ([]string, error) {
 	for part := range strings.SplitSeq(target, ",") {
 		part = strings.TrimSpace(part)
 		if name.Address(part) != nil {
-			return nil, fmt.Errorf("is %.80q: allowed is host:port, or several separated by commas", target)
+			return nil, fmt.Errorf("is %.80q: must be host:port, or several separated by commas", target)
 		}
 		if !seen[part] {
 			seen[part] = true
@@ -27,7 +27,7 @@ func Parse(target string) ([]string, error) {
 		}
 	}
 	if len(out) > Most {
-		return nil, fmt.Errorf("names %d hosts: allowed are at most %d", len(out), Most)
+		return nil, fmt.Errorf("lists %d hosts; the limit is %d", len(out), Most)
 	}
 	return out, nil
 }

@@ -16,7 +16,7 @@ func Service(s string) error {
 		ok = c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '-'
 	}
 	if !ok {
-		return fmt.Errorf("%.64q is not a service name: allowed are 1 to 63 of a-z, 0-9 and -, beginning and ending with a letter or digit", s)
+		return fmt.Errorf("%.64q is not a service name: use 1 to 63 characters from a-z, 0-9 and -, beginning and ending with a letter or digit", s)
 	}
 	return nil
 }
@@ -32,7 +32,7 @@ func Address(s string) error {
 	host, text, err := net.SplitHostPort(s)
 	port, portErr := strconv.ParseUint(text, 10, 16)
 	if err != nil || host == "" || portErr != nil || port == 0 {
-		return fmt.Errorf("%.80q: allowed is host:port", s)
+		return fmt.Errorf("%.80q: must be host:port", s)
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func check(s string, colon bool) error {
 		if colon {
 			also = ":"
 		}
-		return fmt.Errorf("%.64q is not allowed: 1 to 128 of A-Z, a-z, 0-9 and ._%s-, beginning with a letter or digit", s, also)
+		return fmt.Errorf("%.64q is not allowed: use 1 to 128 characters from A-Z, a-z, 0-9 and ._%s-, beginning with a letter or digit", s, also)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ const (
 )
 
 // ErrNone says that nothing was kept.
-var ErrNone = errors.New("no snapshot is kept")
+var ErrNone = errors.New("no cached snapshot")
 
 // Dir is a folder of kept snapshots. Safe for concurrent use.
 type Dir struct{ Path string }
@@ -82,7 +82,7 @@ func read(file string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("is %s: only a plain file is read", info.Mode().Type())
+		return nil, fmt.Errorf("is not a regular file (type %s)", info.Mode().Type())
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -97,14 +97,14 @@ func read(file string) ([]byte, error) {
 	if !os.SameFile(info, opened) {
 		// A rename by another process in between is harmless when it is a file too.
 		if again, err := os.Lstat(file); err != nil || !os.SameFile(again, opened) || !again.Mode().IsRegular() {
-			return nil, errors.New("changed while it was opened")
+			return nil, errors.New("changed while being opened")
 		}
 	}
 	if err := owned(opened); err != nil {
 		return nil, err
 	}
 	if opened.Size() > MaxFile {
-		return nil, fmt.Errorf("has %d bytes: allowed are %d", opened.Size(), MaxFile)
+		return nil, fmt.Errorf("has %d bytes; the limit is %d", opened.Size(), MaxFile)
 	}
 	b, err := io.ReadAll(io.LimitReader(f, MaxFile+1))
 	if err != nil {
@@ -119,32 +119,32 @@ func read(file string) ([]byte, error) {
 // Parse checks and decodes the content of a file for a service.
 func Parse(b []byte, service string) (*Kept, error) {
 	if !bytes.HasPrefix(b, []byte(magic)) {
-		return nil, errors.New("is not a snapshot file of a format that this client reads")
+		return nil, errors.New("has an unsupported format")
 	}
 	if len(b) < header {
-		return nil, fmt.Errorf("is cut off after %d bytes", len(b))
+		return nil, fmt.Errorf("is truncated after %d bytes", len(b))
 	}
 	sum, body := b[len(magic):len(magic)+sha256.Size], b[len(magic)+sha256.Size:]
 	if got := sha256.Sum256(body); !bytes.Equal(got[:], sum) {
-		return nil, errors.New("is damaged: its checksum does not fit")
+		return nil, errors.New("is corrupt: checksum mismatch")
 	}
 	saved, length, message := int64(binary.BigEndian.Uint64(body)), binary.BigEndian.Uint32(body[8:]), body[12:]
 	if uint64(length) != uint64(len(message)) {
-		return nil, fmt.Errorf("announces %d bytes and has %d", length, len(message))
+		return nil, fmt.Errorf("declares %d bytes but has %d", length, len(message))
 	}
 	s := &donav1.ConfigSnapshot{}
 	if err := proto.Unmarshal(message, s); err != nil {
-		return nil, fmt.Errorf("holds no snapshot: %w", err)
+		return nil, fmt.Errorf("cannot be decoded: %w", err)
 	}
 	if s.GetService() != service {
-		return nil, fmt.Errorf("is of service %.80q", s.GetService())
+		return nil, fmt.Errorf("belongs to service %.80q", s.GetService())
 	}
 	if form := s.GetForm(); form != donav1.ConfigSnapshot_FORM_FULL && form != donav1.ConfigSnapshot_FORM_UNSPECIFIED {
-		return nil, fmt.Errorf("has form %s: only a full snapshot is used", form)
+		return nil, fmt.Errorf("has form %s; a full snapshot is required", form)
 	}
 	snapshot, err := mirror.Full(s)
 	if err != nil {
-		return nil, fmt.Errorf("holds a snapshot that does not fit its checksum: %w", err)
+		return nil, fmt.Errorf("fails snapshot checksum verification: %w", err)
 	}
 	return &Kept{Snapshot: snapshot, Saved: time.UnixMilli(saved)}, nil
 }
@@ -171,13 +171,13 @@ func Encode(s *donav1.ConfigSnapshot, saved time.Time) ([]byte, error) {
 func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 	b, err := Encode(s, now)
 	if err != nil {
-		return fmt.Errorf("keep snapshot: %w", err)
+		return fmt.Errorf("cache snapshot: %w", err)
 	}
 	if len(b) > MaxFile {
-		return fmt.Errorf("keep snapshot: it has %d bytes, allowed are %d", len(b), MaxFile)
+		return fmt.Errorf("cache snapshot: %d bytes exceed the limit of %d", len(b), MaxFile)
 	}
 	if err := os.MkdirAll(d.Path, 0o700); err != nil {
-		return fmt.Errorf("keep snapshot: %w", err)
+		return fmt.Errorf("cache snapshot: %w", err)
 	}
 	defer lock(d.Path)()
 	if kept, err := d.Load(s.GetService()); err == nil && kept.Snapshot.Version() > s.GetVersion() {

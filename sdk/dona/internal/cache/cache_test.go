@@ -106,26 +106,26 @@ func TestWhatIsIgnored(t *testing.T) {
 		name, reason string
 		bytes        []byte
 	}{
-		{"empty", "not a snapshot file", nil},
-		{"other format", "not a snapshot file", bytes.Replace(good, []byte("file 1"), []byte("file 2"), 1)},
-		{"cut in the header", "cut off", good[:40]},
-		{"cut in the message", "damaged", good[:len(good)-1]},
-		{"longer", "damaged", append(bytes.Clone(good), 0)},
-		{"length", "announces", func() []byte {
+		{"empty", "unsupported format", nil},
+		{"other format", "unsupported format", bytes.Replace(good, []byte("file 1"), []byte("file 2"), 1)},
+		{"cut in the header", "truncated", good[:40]},
+		{"cut in the message", "corrupt", good[:len(good)-1]},
+		{"longer", "corrupt", append(bytes.Clone(good), 0)},
+		{"length", "declares", func() []byte {
 			b := bytes.Clone(good)
 			binary.BigEndian.PutUint32(b[len("dona-snapshot-file 1\n")+40:], 5)
 			return reseal(b)
 		}()},
-		{"no snapshot", "holds no snapshot", func() []byte {
+		{"no snapshot", "cannot be decoded", func() []byte {
 			b := bytes.Clone(good)
 			b[len(b)-1] = 0xff
 			b[len(b)-2] = 0xff
 			b[65] = 0xff
 			return reseal(b)
 		}()},
-		{"other service", `of service "billing"`, encode(t, &donav1.ConfigSnapshot{Service: "billing"})},
+		{"other service", `belongs to service "billing"`, encode(t, &donav1.ConfigSnapshot{Service: "billing"})},
 		{"a delta", "form FORM_DELTA", encode(t, &donav1.ConfigSnapshot{Service: "checkout", Form: donav1.ConfigSnapshot_FORM_DELTA})},
-		{"wrong checksum inside", "does not fit its checksum", func() []byte { s := snapshot(7); s.Endpoints[0].Address = "evil:1"; return encode(t, s) }()},
+		{"wrong checksum inside", "fails snapshot checksum", func() []byte { s := snapshot(7); s.Endpoints[0].Address = "evil:1"; return encode(t, s) }()},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := &cache.Dir{Path: t.TempDir()}
@@ -171,12 +171,12 @@ func TestNotAPlainFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for reason, make := range map[string]func(file string) error{
-		"only a plain file": func(f string) error { return os.Symlink(elsewhere, f) },
-		"is d":              func(f string) error { return os.Mkdir(f, 0o700) },
-		"others may write": func(f string) error {
+		"not a regular file": func(f string) error { return os.Symlink(elsewhere, f) },
+		"type d":             func(f string) error { return os.Mkdir(f, 0o700) },
+		"writable by other users": func(f string) error {
 			return errors.Join(os.WriteFile(f, encode(t, snapshot(7)), 0o600), os.Chmod(f, 0o666))
 		},
-		"allowed are": func(f string) error {
+		"the limit is": func(f string) error {
 			return errors.Join(os.WriteFile(f, nil, 0o600), os.Truncate(f, 100<<20))
 		},
 	} {

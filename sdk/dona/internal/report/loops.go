@@ -186,7 +186,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 			r.dropped.Add(lost)
 			if now := time.Now(); lost > 0 && now.Sub(r.told) >= tellPause {
 				r.told = now
-				r.cfg.Log.Warn("a host did not count items of a report: is this machine's clock off by more than 5 s, or their service or variant gone?", "items", lost, "of", items)
+				r.cfg.Log.Warn("host dropped report items; check for clock skew over 5 s or a deleted service or variant", "items", lost, "of", items)
 			}
 			return false
 		}
