@@ -197,7 +197,8 @@ In another terminal, connect as the operator:
   dona svid token create --service checkout     (creates a join token for a workload)
 
 Renew the identity with dona svid renew; each renewal is valid for identity.ttl (default
-one hour). If it expires, stop the host and run dona-host operator %[9]s --name %[5]s.`, dir, configFile, dataFolder, adminFolder, name, o.ID,
+one hour). If it expires, stop the host and run dona-host operator %[9]s --name %[5]s.
+`, dir, configFile, dataFolder, adminFolder, name, o.ID,
 		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir))
 	return nil
 }

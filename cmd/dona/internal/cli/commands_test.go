@@ -98,6 +98,9 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 		for _, name := range argumentNames(c) {
 			line = append(line, values[name])
 		}
+		if path == "rollout weights" {
+			line[len(line)-1] += "=100"
+		}
 		line = append(line, strings.Fields(needed[path])...)
 		wrong := append(slices.Clone(line), "--bogus", "--json")
 		twice := append(slices.Clone(line), "--json", "--json")
