@@ -114,7 +114,7 @@ func (s State) againstStable(c Check, e Evidence, of func(*statev1.Histogram) ra
 	}
 	last3 := t.Last3.rates(of)
 	periods := []rates{step, t.Late.rates(of), t.Last10.rates(of), t.Last60.rates(of)}
-	if i := slices.IndexFunc(periods, func(r rates) bool { return r.worse(limit, breachZ) }); i >= 0 {
+	if i := slices.IndexFunc(periods, func(r rates) bool { return r.breaches(limit) }); i >= 0 {
 		return c.with(Breach, "worse than stable: requests that %s: %s", what, periods[i])
 	}
 	// When most calls are bad on both sides, equality proves nothing about the canary.
@@ -205,7 +205,9 @@ func (s State) unansweredCheck(e Evidence, now time.Time) Check {
 	typical := cmp.Or(latencyAt(baseline, 50), latencyAt(t.Step.Canary, 50))
 	patience := max(minPatience, 3*typical)
 	// Until it has taken as long as the slowest calls do, a call is not overdue.
-	overdue := latencyAt(sum(baseline, t.Step.Canary, t.Late.Canary), 99.9) * 5 / 4
+	// The canary's failures are assumed to be its slowest calls and set no precedent.
+	own := sum(t.Step.Canary, t.Late.Canary)
+	overdue := max(latencyAt(baseline, 99.9), latencyAt(own, 99.9*(1-failures(own).value()))) * 5 / 4
 	hung := max(overdue, s.Plan.hangAfter())
 
 	abandoned := func(h *statev1.Histogram) rate {
@@ -232,7 +234,7 @@ func (s State) unansweredCheck(e Evidence, now time.Time) Check {
 	}
 	if !s.starvesStable() {
 		for _, r := range []rates{inStep(hung), t.Late.rates(abandoned), t.Last10.rates(abandoned), t.Last60.rates(abandoned)} {
-			if r.worse(limit, breachZ) && r.canary.value() > 2*r.stable.value() {
+			if r.breaches(limit) && r.canary.value() > 2*r.stable.value() {
 				return c.with(Breach, "requests that hung or were abandoned by the caller: %s", r)
 			}
 		}

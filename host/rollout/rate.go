@@ -71,3 +71,10 @@ func (r rates) worse(margin, z float64) bool {
 	low, _ := r.excess(z)
 	return low > margin
 }
+
+// breaches reports whether the canary is worse beyond reasonable doubt. The normal
+// approximation alone would accept a single bad call as proof.
+func (r rates) breaches(margin float64) bool {
+	_, stable := r.stable.interval(holdZ)
+	return r.worse(margin, breachZ) && r.canary.bad >= minHung && r.canary.surprise(stable+margin) > breachSurprise/2
+}

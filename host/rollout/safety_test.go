@@ -247,6 +247,22 @@ func TestIncompleteEvidence(t *testing.T) {
 		r.serve(12, behaviour{latency: -5 * time.Millisecond}, behaviour{})
 		r.want("HOLDING v2=25 v1=75")
 	})
+	withRig(t, "one abandoned call is not a breach", func(r *rig) {
+		r.begin("schedule:[{basis_points:100},{basis_points:10000}]")
+		r.serve(1, behaviour{abandoned: 100}, behaviour{})
+		r.healthy(40)
+		r.want(promoted)
+	})
+	withRig(t, "a slow failure does not excuse the calls still waiting", func(r *rig) {
+		r.begin("")
+		r.healthy(8)
+		r.update(func(tx store.Tx) error {
+			return r.c.Report(tx, svc, []*donav1.CallOutcome{{Variant: "v2", LatencyUs: 8e6, UnixMs: time.Now().UnixMilli()}}, time.Now())
+		})
+		r.open(&donav1.OpenCalls{Variant: "v2", Count: 60, WaitingMs: 4000})
+		r.healthy(3)
+		r.want("HOLDING v2=25 v1=75")
+	})
 	withRig(t, "turning bad late", func(r *rig) {
 		r.begin("")
 		r.report("v2", 72_000, 0, r.snapshot().Version)
