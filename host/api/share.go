@@ -21,7 +21,7 @@ func (s *ControlPlane) SetSharedService(ctx context.Context, req *donav1.SetShar
 }
 
 // errNotShared does not say whether the service exists.
-var errNotShared = refusal.New(refusal.Denied, "this caller may not watch this service in its region: an operator shares it with dona share set")
+var errNotShared = refusal.New(refusal.Denied, "this service is not shared with the caller in its region; an operator can grant access with dona share set")
 
 // watches are the open watches of this host by service, so that those that lose
 // their right can be ended. The zero value is ready.

@@ -40,7 +40,7 @@ func checkIngress(req *donav1.SetIngressRequest) error {
 	}
 	if req.GetPathPrefix() != "" { // empty is /
 		if len(req.GetPathPrefix()) > limits.PathPrefixLen {
-			return refusal.Field("path_prefix", "has %d bytes: allowed are at most %d", len(req.GetPathPrefix()), limits.PathPrefixLen)
+			return refusal.Field("path_prefix", "has %d bytes; the limit is %d", len(req.GetPathPrefix()), limits.PathPrefixLen)
 		}
 		if err := refusal.Check("path_prefix", grammar(req.GetPathPrefix(), ingress.CheckPrefix(req.GetPathPrefix()))); err != nil {
 			return err
@@ -81,7 +81,7 @@ func (p *Plane) SetIngress(ctx context.Context, actor string, req *donav1.SetIng
 			return err
 		}
 		if !exists {
-			return refusal.New(refusal.NotFound, "there is no service %s: a flag, a policy, an artifact or an endpoint creates it", rule.Service)
+			return refusal.New(refusal.NotFound, "no service %s exists; create it with an endpoint, flag, policy or artifact", rule.Service)
 		}
 		var old statev1.IngressState
 		version, err := load(tx, ingressKey(id), &old)
@@ -97,7 +97,7 @@ func (p *Plane) SetIngress(ctx context.Context, actor string, req *donav1.SetIng
 		}
 		if version != 0 && have.GetService() != rule.Service {
 			return &refusal.Error{Kind: refusal.AlreadyExists, Field: "host",
-				Text: "and path_prefix lead to another service already: dona ingress list shows which; delete that rule first"}
+				Text: "and path_prefix are routed to another service already; find that rule with dona ingress list and delete it first"}
 		}
 		if version != 0 && proto.Equal(have, rule) {
 			return nil
@@ -120,7 +120,7 @@ func (p *Plane) addIngress(tx store.Tx, service, id string) error {
 		return err
 	}
 	if len(have) >= limits.IngressesPerService {
-		return refusal.New(refusal.Exhausted, "service %s has %d ingress rules: allowed are at most %d", service, len(have), limits.IngressesPerService)
+		return refusal.New(refusal.Exhausted, "service %s has %d ingress rules; the limit is %d", service, len(have), limits.IngressesPerService)
 	}
 	if err := p.Ensure(tx, service); err != nil {
 		return err

@@ -193,8 +193,7 @@ func calls(h *fakeHost) (n uint32) {
 // next who asks for one would be given that of a listener just closed.
 const closedPort = "127.0.0.1:1"
 
-// TestIngressTriesAnother: a request that can be sent again reaches the endpoint
-// that lives, one whose body is gone is not sent twice.
+// TestIngressTriesAnother: a request that was not sent fails over, with its body.
 func TestIngressTriesAnother(t *testing.T) {
 	h := startHost(t)
 	good, _ := backend(t, "good", http.StatusOK)
@@ -202,20 +201,11 @@ func TestIngressTriesAnother(t *testing.T) {
 	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"})
 	i, _ := newIngress(t, h, dona.IngressConfig{})
 	for range 30 {
-		for _, method := range []string{http.MethodGet, http.MethodDelete} {
-			if code, text := get(i, method, "http://a/", ""); code != 200 {
+		for method, body := range map[string]string{http.MethodGet: "", http.MethodDelete: "", http.MethodPost: "once"} {
+			if code, text := get(i, method, "http://a/", body); code != 200 || !strings.HasSuffix(text, ": "+body) {
 				t.Fatalf("%s: %d %s", method, code, text)
 			}
 		}
-	}
-	bad := 0
-	for range 100 {
-		if code, _ := get(i, http.MethodPost, "http://a/", "once"); code == http.StatusBadGateway {
-			bad++
-		}
-	}
-	if bad == 0 {
-		t.Error("none of 100 requests with a body went to the endpoint that refuses: the test saw nothing")
 	}
 	h.publish(snapshotOf(2, instance("b", closedPort, "eu")))
 	until(t, "the good one is gone", func() bool { code, _ := get(i, http.MethodGet, "http://a/", ""); return code == 503 })
@@ -318,6 +308,19 @@ func TestIngressRulesChange(t *testing.T) {
 	until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
 	if rules := i.Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
 		t.Errorf("the rules are %v", rules)
+	}
+}
+
+func TestIngressRejectsInvalidConfig(t *testing.T) {
+	client := dial(t, startHost(t).address, dona.WithCaller("edge", ""))
+	for want, config := range map[string]dona.IngressConfig{
+		"Services":  {Service: "a", Services: []string{"b"}},
+		"Transport": {Transport: http.DefaultTransport, HTTP2: true},
+		`"A B"`:     {Service: "A B"},
+	} {
+		if _, err := client.Ingress(config); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error about %s", err, want)
+		}
 	}
 }
 
