@@ -23,7 +23,7 @@ import (
 const (
 	reverseProxyEnv = "DODONA_BENCH_REVERSE_PROXY"
 	proxyIdleConns  = 1024 // per endpoint, as in dona proxy
-	proxyRound      = 700 * time.Millisecond
+	proxyRound      = 600 * time.Millisecond
 	proxyMemoryRun  = 4 * time.Second
 )
 
@@ -58,9 +58,9 @@ func proxyJob() ([]row, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	memory := make([]float64, len(s.proxies))
+	memory, busyCPU := make([]float64, len(s.proxies)), make([]float64, len(s.proxies))
 	for i, p := range s.proxies {
-		if _, err := s.cpuPerRequest(p, 1000, proxyMemoryRun); err != nil {
+		if busyCPU[i], err = s.cpuPerRequest(p, 1000, proxyMemoryRun); err != nil {
 			return nil, "", err
 		}
 		if memory[i], err = peakRSS(p.pid); err != nil {
@@ -76,8 +76,9 @@ func proxyJob() ([]row, string, error) {
 		memoryRows = append(memoryRows, row{work: memoryWork, ours: memory[0], peer: memory[i], unit: "MB", what: s.proxies[i].name})
 	}
 	cpuRows[0].limit = 1.1
+	cpuRows = append(cpuRows, row{work: "CPU per request, 1,000 connections, one run", ours: busyCPU[0], peer: busyCPU[1], unit: "µs", what: s.proxies[1].name})
 	return append(cpuRows, memoryRows...), "Every proxy sets X-Forwarded-* and keeps up to 1,024 idle upstream connections. `dona proxy` runs with\n" +
-		"its default timeouts, metrics and outcome reporting. Access logs are off.\n", nil
+		"its default timeouts, garbage collection settings, metrics and outcome reporting. Access logs are off.\n", nil
 }
 
 // startOrigin starts the load generator, a host and the origin server.

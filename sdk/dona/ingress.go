@@ -2,15 +2,14 @@ package dona
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -50,10 +49,10 @@ type IngressConfig struct {
 // Ingress is a reverse proxy for HTTP and gRPC requests from outside. The ingress
 // rules map a request's host and path to a service, which picks the endpoint.
 type Ingress struct {
-	client *Client
-	config IngressConfig
-	proxy  *httputil.ReverseProxy
-	only   *ingressUpstream // of IngressConfig.Service
+	client   *Client
+	config   IngressConfig
+	errorLog *log.Logger
+	only     *ingressUpstream // of IngressConfig.Service
 
 	routes  atomic.Pointer[ingressRoutes]
 	problem atomic.Pointer[error]
@@ -84,13 +83,7 @@ func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
 	}
 	config.Refresh = max(cmp.Or(config.Refresh, defaultRefresh), minRefresh)
 	i := &Ingress{client: c, config: config, ready: make(chan struct{})}
-	i.proxy = &httputil.ReverseProxy{
-		Transport:    exchanges{},
-		Rewrite:      i.rewrite,
-		ErrorHandler: forwardingFailed,
-		BufferPool:   &copyBuffers{},
-		ErrorLog:     slog.NewLogLogger(c.opts.log.Handler(), slog.LevelDebug),
-	}
+	i.errorLog = slog.NewLogLogger(c.opts.log.Handler(), slog.LevelDebug)
 	if config.Service != "" {
 		if err := name.Service(config.Service); err != nil {
 			return nil, fmt.Errorf("ingress: Service %w", err)
@@ -139,7 +132,11 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	if i.only == nil {
 		x.hop.request.IngressRegions = regions
 	}
-	i.proxy.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x)))
+	proxy := httputil.ReverseProxy{
+		Rewrite:   func(p *httputil.ProxyRequest) { i.rewrite(p, upstream.scheme) },
+		Transport: x, BufferPool: x, ErrorHandler: x.failed, ErrorLog: i.errorLog,
+	}
+	proxy.ServeHTTP(w, r)
 }
 
 func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, _ *ingressReply) {
@@ -170,8 +167,8 @@ func dotted(path string) bool {
 	return false
 }
 
-func (i *Ingress) rewrite(p *httputil.ProxyRequest) {
-	p.Out.URL.Scheme = exchangeOf(p.In).upstream.scheme
+func (i *Ingress) rewrite(p *httputil.ProxyRequest, scheme string) {
+	p.Out.URL.Scheme = scheme
 	p.Out.Host = p.In.Host
 	p.SetXForwarded()
 	// The reverse proxy disables Close on the request body. An HTTP/2 transport needs
@@ -188,17 +185,3 @@ func (i *Ingress) rewrite(p *httputil.ProxyRequest) {
 		i.config.Rewrite(p)
 	}
 }
-
-type copyBuffer [32 << 10]byte
-
-// copyBuffers is an httputil.BufferPool.
-type copyBuffers struct{ pool sync.Pool }
-
-func (c *copyBuffers) Get() []byte {
-	if b, ok := c.pool.Get().(*copyBuffer); ok {
-		return b[:]
-	}
-	return new(copyBuffer)[:]
-}
-
-func (c *copyBuffers) Put(b []byte) { c.pool.Put((*copyBuffer)(b)) }

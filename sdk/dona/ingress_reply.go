@@ -58,9 +58,8 @@ func replyTo(r *http.Request, err error) *ingressReply {
 	return replyUpstreamError
 }
 
-// forwardingFailed is the error handler of the reverse proxy.
-func forwardingFailed(w http.ResponseWriter, r *http.Request, err error) {
-	x := exchangeOf(r)
+// failed is the error handler of the reverse proxy.
+func (x *exchange) failed(w http.ResponseWriter, r *http.Request, err error) {
 	if x.body != nil {
 		_ = x.body.Close() // the reverse proxy leaves a failed protocol upgrade open
 	}

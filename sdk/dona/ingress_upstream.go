@@ -56,6 +56,7 @@ func ingressTransport(config *tls.Config, http2 bool) *http.Transport {
 		TLSHandshakeTimeout: ingressConnectTimeout,
 		MaxIdleConnsPerHost: ingressIdleConns,
 		IdleConnTimeout:     ingressIdleTimeout,
+		WriteBufferSize:     smallBuffer, // for headers; large bodies bypass it
 		DisableCompression:  true,
 	}
 }
@@ -86,15 +87,7 @@ type exchange struct {
 	body     io.ReadCloser
 }
 
-type exchangeKey struct{}
-
-func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
-
-// exchanges is the transport of the reverse proxy.
-type exchanges struct{}
-
-func (exchanges) RoundTrip(req *http.Request) (*http.Response, error) {
-	x := exchangeOf(req)
+func (x *exchange) RoundTrip(req *http.Request) (*http.Response, error) {
 	x.request = req
 	base := x.upstream.http1
 	if req.Header.Get("Upgrade") == "" && (x.upstream.preferHTTP2 || ingress.IsGRPC(req)) {

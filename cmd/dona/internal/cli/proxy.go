@@ -91,6 +91,9 @@ func (a *app) runProxy(ctx context.Context, f *proxyFlags) error {
 	if err != nil {
 		return usage("%v", err)
 	}
+	if a.getenv("GOGC") == "" {
+		proxy.TuneGC(ctx)
+	}
 	startup, cancel := context.WithTimeout(ctx, min(a.timeout, proxyStartupWait))
 	defer cancel()
 	if err := server.Ready(startup); err != nil && ctx.Err() == nil {
