@@ -52,7 +52,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
-	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant has stopped receiving traffic; 0 = no limit")
+	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
 	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")

@@ -133,7 +133,7 @@ func TestStreamToAWithdrawnVariantIsClosed(t *testing.T) {
 	check(t, err)
 	pingGRPC(t, stream)
 	c.register("web", "v2", address)
-	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "100", "--step", "1h")
+	c.dona("rollout", "weights", "web", "v2=100")
 	_, err = stream.Recv()
 	equal(t, "status", fmt.Sprint(err), "rpc error: code = Unavailable desc = stream closed; reconnect")
 }
