@@ -34,7 +34,7 @@ const MaxPrefix = 1 << 10
 const maxHost = 253
 
 var (
-	errHost   = errors.New("must be a lower-case DNS name without a port, optionally prefixed with *.")
+	errHost   = errors.New("must be a lower-case DNS name without a port, with an optional *. prefix")
 	errPrefix = errors.New("must be a decoded path that begins with / and has no trailing /, no empty, . or .. segment, and none of ? # % \\")
 )
 
