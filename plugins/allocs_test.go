@@ -17,12 +17,16 @@ import (
 // the same call of gRPC over the same connection: the id of the instance, the
 // message with it, the options and functions of the call, and a plan of our own.
 func TestChecksOfACallAllocateLittle(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	if raceDetector {
 		t.Skip("the race detector allocates too")
 	}
 	const most = 8
 	o := newOptions(t)
 	o.Logger = nil
+	longDeadlines(&o)
 	h := startHost(t, o)
 	await(t, h, plugins.KindStrategy, "turns")
 	f, req := strategy.New(h), benchRequest()

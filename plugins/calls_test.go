@@ -188,6 +188,9 @@ func TestPluginGetsNoServiceOfTheHost(t *testing.T) {
 // Every answer that must not be believed is refused with its reason and counted;
 // what is no measurement never passes.
 func TestBadAnswersOfRealPlugins(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := play(t, cast{"sdk": "sdk", "raw": "raw", "strategy/sdk": "sdk", "strategy/raw": "raw"}, longDeadlines)
 	for _, name := range everyKind {
 		s.ready(name, "strategy/"+name)

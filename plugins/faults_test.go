@@ -61,6 +61,9 @@ func TestPanicIsOneCallsError(t *testing.T) {
 // Death in a call, in the three ways it comes: the caller learns of it at once
 // and not at its deadline, and the plugin comes back with its instances.
 func TestDeathInACall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	for _, tc := range []struct{ do, exit, words string }{
 		{"crash", "exit code 2", "panic: deliberate crash"},

@@ -99,6 +99,9 @@ func TestG8BadStarts(t *testing.T) {
 // A start that fails after the handshake by what Configure does is the start of
 // a restart: a first one has nothing to configure.
 func TestConfigureThatHangs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, cast{"hangs": "configure-hangs"}, deadlines(200*time.Millisecond, "hangs"))
 	s.ready("hangs")

@@ -109,6 +109,9 @@ func deadlines(d time.Duration, names ...string) func(*plugins.Options) {
 
 // Children that hold the pipes hide nothing, and go with their parent.
 func TestG3ChildrenThatHoldThePipes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	s := play(t, cast{"forks": "sdk", "leaves": "raw"}, nil)
 	s.ready("forks", "leaves")
@@ -374,6 +377,9 @@ func (openToAll) Describe(context.Context, *pluginv1.DescribeRequest) (*pluginv1
 // What is printed through os.Stdout after Serve is part of the log, and nobody
 // who reads it slowly can block the plugin.
 func TestG19StdoutAfterServe(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, longDeadlines)
 	s.ready("sdk", "raw")
 	for _, name := range []string{"sdk", "raw"} {

@@ -77,7 +77,7 @@ func TestNodeExample(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(nodeProbe, "node_modules/@grpc/grpc-js")); err != nil {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, "npm", "install", "--no-fund", "--no-audit", "--no-package-lock", "--loglevel=error", "--prefix", nodeProbe).CombinedOutput()
 		if err != nil {

@@ -38,6 +38,9 @@ func entriesOf(t testing.TB, dir string) (names []string) {
 
 // What one of many says that it has pinned, is pinned afterwards.
 func TestManyInstallAndPinAtOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir, from := t.TempDir(), t.TempDir()
 	const many = 8
 	var all sync.WaitGroup
@@ -72,6 +75,9 @@ func TestManyInstallAndPinAtOnce(t *testing.T) {
 
 // Many replace one version: it is there all the time, as one of them has it.
 func TestReplacedAllTheTime(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir, from := t.TempDir(), t.TempDir()
 	d := openPinned(t, dir)
 	files := []string{introduces(t, filepath.Join(from, "one"), "p"), introduces(t, filepath.Join(from, "two"), "p")}

@@ -74,6 +74,9 @@ func newPinnedHost(t *testing.T, dir string, settings map[plugins.ID]plugins.Plu
 // Everything for which a pinned plugin is rejected says what was expected, what is
 // there and what to do, while the host and its other plugins go on.
 func TestPinnedIsRejected(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	wrong := "sha256:" + strings.Repeat("ab", 32)
 	const name = "analysis-bad"
 	rel := filepath.Join(name, "1.0.0", platform, name)
@@ -403,6 +406,9 @@ func TestFileChangesWhileItServes(t *testing.T) {
 
 // One copy per digest, however often it is started, and none is left at the end.
 func TestCopiesAreSharedAndLetGo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := t.TempDir()
 	install(t, dir, "analysis-copy", "1.0.0")
 	install(t, dir, "analysis-copy", "2.0.0")

@@ -29,6 +29,9 @@ func (h *host) does(name, deed string) string {
 // A restricted plugin serves like any other, and cannot write or read elsewhere, run
 // what it makes, gain privileges or signal others; the same plugin without can.
 func TestRestricted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir, elsewhere := t.TempDir(), t.TempDir()
 	secret := filepath.Join(elsewhere, "secret")
 	must(t, os.WriteFile(secret, []byte("secret"), 0o600))
@@ -104,6 +107,9 @@ func TestRestricted(t *testing.T) {
 
 // A set-user-ID program that a restricted plugin runs stays what the plugin is.
 func TestRestrictedGainsNoPrivileges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	if os.Geteuid() != 0 {
 		t.Skip("requires root")
 	}
@@ -138,6 +144,9 @@ func TestRestrictedGainsNoPrivileges(t *testing.T) {
 // Scripts and built-ins are restricted, too, and what cannot be started so is
 // rejected, with the reason.
 func TestRestrictedKinds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := t.TempDir()
 	path := place(t, dir, "analysis-script", "1.0.0")
 	stamp(t, filepath.Join(filepath.Dir(path), "program"), "analysis-script", "1.0.0", "")

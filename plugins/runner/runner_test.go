@@ -375,6 +375,9 @@ func threadLives(tid int) bool {
 
 // Children that fork on and on while they are looked for are found all the same.
 func TestStraysThatForkAreFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for range 20 {
 		// Each generation starts the next in a session of its own, and leaves.
 		r := start(t, `setsid sh -c 'setsid sh -c "setsid sleep 600 & sleep 600 & setsid sleep 601" & setsid sleep 602 & exit 0' & exit 3`)
@@ -391,6 +394,9 @@ func TestStraysThatForkAreFound(t *testing.T) {
 
 // A process that executes a program has no environment yet that could be read.
 func TestStraysThatExecuteAreFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for range 20 {
 		dir := t.TempDir()
 		again, number := filepath.Join(dir, "again"), filepath.Join(dir, "pid")
