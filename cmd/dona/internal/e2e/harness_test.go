@@ -219,10 +219,14 @@ func (s *sandbox) startMTLSHost(services ...string) *process {
 	s.run.Env = append(s.run.Env, "DONA_IDENTITY=cluster/admin/operator")
 	p := s.startHost("--config cluster/dona.yaml")
 	for _, name := range services {
-		token := strings.Fields(s.sh("dona svid token create --service %s", name))[1]
-		s.sh("DONA_TOKEN=%s dona svid issue --out id-%s", token, name)
+		s.enrol(name)
 	}
 	return p
+}
+
+func (s *sandbox) enrol(service string) {
+	token := strings.Fields(s.sh("dona svid token create --service %s", service))[1]
+	s.sh("DONA_TOKEN=%s dona svid issue --out id-%s", token, service)
 }
 
 // status is that of the service web, or nil if it does not exist yet.

@@ -1,0 +1,153 @@
+//go:build linux
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing/iotest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
+)
+
+type callKind string
+
+const (
+	plain         callKind = "plain"
+	cancelWaiting callKind = "cancelWaiting" // cancelled before the response
+	cancelReading callKind = "cancelReading" // cancelled during the response
+	malformed     callKind = "malformed"
+	stream        callKind = "stream" // one message, then open until the test ends
+)
+
+// A caller makes one call. The host's verdict is what the scenarios check.
+type caller func(context.Context, callKind)
+
+// paths are the ways in which an application's calls reach a service.
+var paths = map[string]func(*trial) caller{
+	"transport": func(t *trial) caller {
+		base := &http.Transport{TLSClientConfig: t.rig.upstreamTLS, MaxIdleConnsPerHost: 64}
+		return t.httpCaller(t.rig.client.Transport(dona.TransportConfig{Base: base}), "https://"+t.service)
+	},
+	"proxy": func(t *trial) caller {
+		t.expose()
+		call := t.httpCaller(&http.Transport{MaxIdleConnsPerHost: 64}, "http://"+t.rig.proxy)
+		return func(ctx context.Context, kind callKind) {
+			if kind != malformed {
+				call(ctx, kind)
+			} else if conn, err := net.Dial("tcp", t.rig.proxy); err == nil {
+				context.AfterFunc(ctx, func() { _ = conn.Close() })
+				fmt.Fprintf(conn, "POST /malformed HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\nzz\r\n", t.service)
+				_, _ = conn.Read(make([]byte, 512))
+			}
+		}
+	},
+	"grpc": func(t *trial) caller {
+		resolver := donagrpc.Resolver(t.rig.client, donagrpc.Config{})
+		return grpcCaller(t.grpc("dona:///"+t.service, credentials.NewTLS(t.rig.upstreamTLS), grpc.WithResolvers(resolver), donagrpc.WithStreams()))
+	},
+	"grpc-proxy": func(t *trial) caller {
+		t.expose()
+		return grpcCaller(t.grpc(t.rig.proxy, insecure.NewCredentials(), grpc.WithAuthority(t.service)))
+	},
+}
+
+func (t *trial) expose() {
+	_, err := t.rig.admin.SetIngress(t.ctx, &donav1.SetIngressRequest{Service: t.service, Host: t.service, PathPrefix: "/"})
+	t.must(err)
+}
+
+func (t *trial) httpCaller(transport http.RoundTripper, base string) caller {
+	client := &http.Client{Transport: transport}
+	t.Cleanup(client.CloseIdleConnections)
+	return func(ctx context.Context, kind callKind) {
+		var body io.Reader = strings.NewReader("order")
+		if kind == malformed {
+			body = io.MultiReader(body, iotest.ErrReader(errInjected))
+		}
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/"+string(kind), body)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		req.Host = t.service
+		if resp, err := client.Do(req); err == nil {
+			_, _ = io.Copy(io.Discard, resp.Body)
+			_ = resp.Body.Close()
+		}
+	}
+}
+
+func grpcCaller(conn *grpc.ClientConn) caller {
+	return func(ctx context.Context, kind callKind) {
+		method, message := "/test.Shop/"+string(kind), wrapperspb.String("order")
+		if kind == malformed {
+			message.Value = "\xff" // cannot be marshalled
+		}
+		if kind != stream {
+			_ = conn.Invoke(ctx, method, message, &donav1.Empty{})
+			return
+		}
+		s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
+		if err == nil {
+			err = s.SendMsg(message)
+		}
+		for err == nil {
+			err = s.RecvMsg(&donav1.Empty{})
+		}
+	}
+}
+
+// maxInFlight bounds the calls of one trial that hang or stream.
+const maxInFlight = 100
+
+// generate makes calls at the scenario's rate until the returned function is called.
+func (t *trial) generate(sc scenario, call caller) (stop func()) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	slots := make(chan struct{}, maxInFlight)
+	var running sync.WaitGroup
+	one := func(kind callKind) {
+		defer func() { <-slots }()
+		ctx, leave := context.WithCancelCause(ctx)
+		defer leave(nil)
+		if sc.timeout > 0 {
+			var release func()
+			ctx, release = context.WithTimeout(ctx, sc.timeout)
+			defer release()
+		}
+		if kind == cancelWaiting || kind == cancelReading {
+			time.AfterFunc(300*time.Millisecond, func() { leave(errors.New("the user left")) })
+		}
+		call(ctx, kind)
+	}
+	running.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			kind := plain
+			if len(sc.calls) > 0 {
+				kind = sc.calls[i%len(sc.calls)]
+			}
+			slots <- struct{}{}
+			running.Go(func() { one(kind) })
+			pause(ctx, cmp.Or(sc.interval, 50*time.Millisecond))
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
