@@ -290,7 +290,7 @@ func startRedis(settings []string) (addr string, stop func(), err error) {
 		"--save", "", "--maxmemory-policy", "noeviction", "--logfile", filepath.Join(dir, "log")}, settings...)...)
 	if err := cmd.Start(); err != nil {
 		_ = os.RemoveAll(dir)
-		return "", nil, fmt.Errorf("%w: install it with make redis", err)
+		return "", nil, fmt.Errorf("%w: install it with make tools", err)
 	}
 	stop = func() {
 		_ = cmd.Process.Kill()

@@ -102,7 +102,7 @@ func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) 
 		}
 		return pick, res.Err
 	}
-	p.CopyEndpoint(res.Endpoint, &pick.Endpoint)
+	pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
 	d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
 	pick.service, pick.program, pick.index = s, p, res.Endpoint
 	pick.load = res.Load

@@ -35,29 +35,28 @@ func NewTable(keys []string) *Table {
 
 // Row is what a Table has for one unit.
 type Row struct {
-	state         uint64
-	powers, rests []uint64
+	// Three words, so that the compiler keeps a Row in registers.
+	state uint64
+	table *Table
+	at    int // of the row in table.rests
 }
 
 // Row returns the row of a unit.
-func (t *Table) Row(u Unit) Row {
-	n := len(t.powers)
-	at := int(u.state&0xff) * n
-	return Row{u.state, t.powers, t.rests[at : at+n]}
-}
+func (t *Table) Row(u Unit) Row { return Row{u.state, t, int(u.state&0xff) * len(t.powers)} }
 
 // Bucket returns the bucket of the unit for the i-th key of the table: the same
 // number as Unit.Bucket of that key.
 func (r *Row) Bucket(i int) uint32 {
-	return uint32(hash.Mix(r.state*r.powers[i]+r.rests[i]) % Buckets)
+	return uint32(hash.Mix(r.state*r.table.powers[i]+r.table.rests[r.at+i]) % Buckets)
 }
 
 // First returns the first key from the one of number from on whose bucket is below its
 // limit, or the number after the last that has a limit. limits[0] is that of key from.
 func (r *Row) First(from int, limits []uint32) int {
-	powers, rests := r.powers[from:][:len(limits)], r.rests[from:][:len(limits)]
+	powers, rests := r.table.powers[from:][:len(limits)], r.table.rests[r.at+from:][:len(limits)]
+	state := r.state
 	for i, limit := range limits {
-		if hash.Mix(r.state*powers[i]+rests[i])%Buckets < uint64(limit) {
+		if hash.Mix(state*powers[i]+rests[i])%Buckets < uint64(limit) {
 			return from + i
 		}
 	}

@@ -115,7 +115,10 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 		res.Kind, res.Err = KindUnavailable, err
 		return
 	}
-	v := p.view(req.Regions, req.IngressRegions)
+	v := p.base
+	if len(req.Regions)|len(req.IngressRegions) != 0 {
+		v = p.view(req.Regions, req.IngressRegions)
+	}
 	res.View = v
 	if trace != nil {
 		trace.residency(p, v)
@@ -137,7 +140,10 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 		res.Kind, res.Err = KindUnavailable, v.noVariant
 		return
 	}
-	key := p.hashKey(req)
+	var key uint64
+	if p.hash != donav1.HashPolicy_SOURCE_UNSPECIFIED {
+		key = p.hashKey(req)
+	}
 	i, load := from.picker.Choose(key, req.Tried)
 	if load == nil {
 		res.Kind, res.Err = KindUnavailable, v.noneLeft

@@ -70,6 +70,9 @@ func (p *Program) fact(a *Attribute) fact {
 
 // value returns the number of a text, 0 of one that no rule names.
 func (p *Program) value(text string) uint32 {
+	if p.valueFilter&filterBit(text) == 0 {
+		return 0
+	}
 	if len(p.values) > scanned {
 		return p.values[text]
 	}
@@ -79,6 +82,15 @@ func (p *Program) value(text string) uint32 {
 		}
 	}
 	return 0
+}
+
+// filterBit places a string in a one-word Bloom filter, which rejects most unknown
+// values without comparing strings.
+func filterBit(text string) uint64 {
+	if text == "" {
+		return 1
+	}
+	return 1 << ((uint(text[0])*5 + uint(text[len(text)-1]) + uint(len(text))) % 64)
 }
 
 // facts looks up the attributes of a request that rules ask for.
@@ -286,6 +298,7 @@ func (c *compiler) value(text string) uint32 {
 	if !ok {
 		n = uint32(len(c.p.values) + 1)
 		c.p.values[text] = n
+		c.p.valueFilter |= filterBit(text)
 		c.p.texts = append(c.p.texts, text)
 	}
 	return n

@@ -17,28 +17,29 @@ import (
 // Program is a compiled snapshot. It is immutable to its users, keeps no message
 // of the snapshot, and is safe for concurrent use.
 type Program struct {
-	service    string
-	version    uint64
-	endpoints  []Endpoint
-	details    []detail
-	variants   []variant
-	flags      []flag           // sorted by key bytes
-	byKey      map[string]int32 // index in flags
-	screen     screen
-	names      []string          // attributes that rules ask for, by slot
-	values     map[string]uint32 // number of each text that rules compare with, from 1
-	texts      []string          // the same, in order
-	weights    []weight
-	weightsKey string
-	fractional bool            // weights are in basis points
-	routed     map[string]bool // by variant; see Withdrawn
-	keys       *bucket.Table   // weights first, then flags
-	policy     []string
-	ruleID     string
-	plan       *donav1.Plan
-	hash       donav1.HashPolicy_Source // of the plan; unspecified = it does not hash
-	hashName   string                   // of the attribute
-	timed      bool                     // the plan chooses by how long calls took
+	service     string
+	version     uint64
+	endpoints   []Endpoint
+	details     []detail
+	variants    []variant
+	flags       []flag           // sorted by key bytes
+	byKey       map[string]int32 // index in flags
+	screen      screen
+	names       []string          // attributes that rules ask for, by slot
+	values      map[string]uint32 // number of each text that rules compare with, from 1
+	texts       []string          // the same, in order
+	valueFilter uint64            // the filterBit of each
+	weights     []weight
+	weightsKey  string
+	fractional  bool            // weights are in basis points
+	routed      map[string]bool // by variant; see Withdrawn
+	keys        *bucket.Table   // weights first, then flags
+	policy      []string
+	ruleID      string
+	plan        *donav1.Plan
+	hash        donav1.HashPolicy_Source // of the plan; unspecified = it does not hash
+	hashName    string                   // of the attribute
+	timed       bool                     // the plan chooses by how long calls took
 
 	base *View // for requests that name no regions
 

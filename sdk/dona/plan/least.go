@@ -13,7 +13,11 @@ func (k *Picker) less(a, b int) bool {
 	if k.algorithm == peakEWMA {
 		return x.cheaper(y)
 	}
-	return uint64(max(0, x.load.InFlight()))*y.weight < uint64(max(0, y.load.InFlight()))*x.weight
+	return x.lessBusy(y)
+}
+
+func (s *slot) lessBusy(t *slot) bool {
+	return uint64(max(0, s.load.InFlight()))*t.weight < uint64(max(0, t.load.InFlight()))*s.weight
 }
 
 // leastLoaded draws candidates by weight and returns the least loaded for its

@@ -245,6 +245,15 @@ func (k *Picker) Pick(key uint64, tried []string) (index int, ok bool) {
 
 // Choose is Pick that also returns the candidate's Load; nil when none is left.
 func (k *Picker) Choose(key uint64, tried []string) (index int, load *Load) {
+	// The default plan, without the calls of the general path.
+	if k != nil && k.algorithm == leastConnections && k.choices == 2 && len(tried) == 0 && len(k.slots) > 1 {
+		random := rand.Uint64()
+		a, b := &k.slots[k.draw(uint32(random))], &k.slots[k.draw(uint32(random>>32))]
+		if b.lessBusy(a) {
+			a = b
+		}
+		return int(a.index), a.load
+	}
 	for ; k != nil; k = k.spill {
 		if s := k.pick(key, tried); s >= 0 {
 			return int(k.slots[s].index), k.slots[s].load

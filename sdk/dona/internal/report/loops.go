@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/internal/backoff"
@@ -178,7 +177,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	}
 	for try := 0; ; try++ {
 		ctx, cancel := context.WithTimeout(r.sendCtx, sendTimeout)
-		ack, err := r.cfg.Send(ctx, try, proto.CloneOf(b))
+		ack, err := r.cfg.Send(ctx, try, b)
 		cancel()
 		if err == nil {
 			lost := min(uint64(ack.GetDropped()), items)

@@ -87,7 +87,7 @@ func New(cfg Config) *Reporter {
 		open: map[string][]*donav1.OpenCalls{},
 		due:  make(chan struct{}, 1), there: make(chan struct{}, 1), closing: make(chan struct{}), folded: make(chan struct{}), sent: make(chan struct{})}
 	for i := range r.rings {
-		r.rings[i] = newRing(ringSize)
+		r.rings[i] = &ring{}
 	}
 	r.newID()
 	r.sendCtx, r.sendCancel = context.WithCancelCause(context.Background())

@@ -37,7 +37,7 @@ type inbox struct {
 func (i *inbox) send(_ context.Context, try int, b *donav1.StatsBatch) (*donav1.ReportAck, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.batches, i.tries = append(i.batches, b), append(i.tries, try)
+	i.batches, i.tries = append(i.batches, proto.CloneOf(b)), append(i.tries, try)
 	if i.answer != nil {
 		if err := i.answer(len(i.batches) - 1); err != nil {
 			return nil, err

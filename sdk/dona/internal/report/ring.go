@@ -69,39 +69,29 @@ func (u *unit) digest() [sha256.Size]byte {
 }
 
 // ring is a bounded queue for many writers and one reader, without locks. The slot
-// of position n has turn n when a writer may fill it, n+1 when the reader may
-// empty it. A writer that finds the ring full goes on without.
+// of position n has turn n+1 once it is filled. The reader frees slots in batches, so
+// that writers do not compete for the cache lines it is reading. A writer that finds
+// the ring full drops its event.
 type ring struct {
 	_     [64]byte
 	write atomic.Uint64
-	_     [56]byte
-	read  uint64 // the reader's alone
-	_     [56]byte
+	freed atomic.Uint64 // positions below it have been read
 	lost  atomic.Uint64 // events that found no room
-	_     [56]byte
-	slots []event
-}
-
-func newRing(size int) *ring {
-	r := &ring{slots: make([]event, size)} // size is a power of two
-	for i := range r.slots {
-		r.slots[i].turn.Store(uint64(i))
-	}
-	return r
+	_     [40]byte
+	read  uint64 // the reader's alone
+	_     [120]byte
+	slots [ringSize]event
 }
 
 // claim returns a slot to fill and its position, or nil when the ring is full.
 func (r *ring) claim() (*event, uint64) {
 	for {
 		at := r.write.Load()
-		e := &r.slots[at&uint64(len(r.slots)-1)]
-		switch turn := e.turn.Load(); {
-		case turn == at:
-			if r.write.CompareAndSwap(at, at+1) {
-				return e, at
-			}
-		case turn < at:
+		if at >= r.freed.Load()+ringSize {
 			return nil, 0
+		}
+		if r.write.CompareAndSwap(at, at+1) {
+			return &r.slots[at%ringSize], at
 		}
 	}
 }
@@ -117,15 +107,17 @@ func (r *ring) next() *event {
 
 func (r *ring) release(e *event) {
 	e.program, e.view, e.text = nil, nil, ""
-	e.turn.Store(r.read + uint64(len(r.slots)))
-	r.read++
+	if r.read++; r.read%freeEvery == 0 {
+		r.freed.Store(r.read)
+	}
 }
 
 // Writers spread over several rings, so that two rarely meet.
 const (
-	ringBits = 2
-	rings    = 1 << ringBits
-	ringSize = 2048
+	ringBits  = 2
+	rings     = 1 << ringBits
+	ringSize  = 2048
+	freeEvery = 128
 )
 
 // claim returns a slot to fill and its position, or nil when there is no room. A
