@@ -109,11 +109,11 @@ func (a *attempt) Abort(cause error) {
 	switch {
 	case a.upgraded.Load():
 		go closeBody(a.body)
-	case !errors.Is(cause, ErrUploadStalled):
-	case a.hop.inbound != nil:
-		_ = http.NewResponseController(a.hop.inbound).SetReadDeadline(time.Unix(1, 0))
-	default:
+	case a.upload == nil:
+	case a.hop.inbound == nil:
 		go closeBody(a.upload)
+	case errors.Is(cause, ErrUploadStalled):
+		_ = http.NewResponseController(a.hop.inbound).SetReadDeadline(time.Unix(1, 0))
 	}
 }
 

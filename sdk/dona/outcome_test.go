@@ -254,3 +254,31 @@ func TestUpgradeHalfClose(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestStreamGraceInterruptsAnHTTP2Upload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := donatest.Canary(1)
+		n := donatest.NewNetwork(t, s, dona.WithStreamGrace(time.Second))
+		base := n.Transport()
+		base.Protocols = &http.Protocols{}
+		base.Protocols.SetUnencryptedHTTP2(true)
+		server := &http.Server{Protocols: base.Protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.Body = http.NoBody // respond while the upload is open
+			scripted(w, r)
+		})}
+		go server.Serve(n.Listen("canary-0:80"))
+		defer server.Close()
+		body, w := io.Pipe()
+		defer w.Close()
+		client := &http.Client{Transport: n.Client.Transport(dona.TransportConfig{Base: base})}
+		ended := make(chan error, 1)
+		go func() { ended <- fetchAll(t.Context(), client, "POST", "grpc/data/hang", body) }()
+		synctest.Wait()
+		s.QuarantinedVariants = []string{"v2"}
+		n.Publish(s)
+		n.Expect("v2", "ok OK 0s")
+		if len(ended) == 0 || !errors.Is(<-ended, dona.ErrVariantWithdrawn) {
+			t.Error("the stream did not end with ErrVariantWithdrawn")
+		}
+	})
+}

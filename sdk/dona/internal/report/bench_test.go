@@ -23,7 +23,7 @@ func BenchmarkOutcome(b *testing.B) {
 	}
 	r := &Reporter{next: newGather(), due: make(chan struct{}, 1)}
 	for i := range r.rings {
-		r.rings[i] = newRing(ringSize)
+		r.rings[i] = &ring{}
 	}
 	const batch = 1024
 	i := 0
