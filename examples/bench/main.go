@@ -3,7 +3,7 @@
 // It is a module of its own, so that the peers never enter the product's.
 //
 // make bench runs every job and writes docs/performance.md; make bench JOB=store
-// runs one and only prints; make bench-gateway measures the gateway, with programs that
+// runs one and updates its section; make bench-gateway measures the gateway, with programs that
 // nothing else needs, and writes its part of the page.
 package main
 
@@ -100,6 +100,7 @@ var jobs = []job{
 	{"svid", "validating a CSR and issuing an SVID, P-256", only(svidJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"proxy", "dona proxy vs. other reverse proxies, HTTP/1.1 keep-alive, 1 KiB responses", proxyJob, false},
+	{"rollout", "simulated canary rollouts with each error gate", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
 }
 
@@ -113,7 +114,7 @@ func main() {
 	asReference()                    // nor the forward proxy that is a peer
 	asReverseProxy()                 // nor the reverse proxy that is a peer
 	name := flag.String("job", "", "run this job only")
-	file := flag.String("write", "", "write the tables to this file, when all jobs ran or one that runs only when it is named")
+	file := flag.String("write", "", "update the tables in this file")
 	flag.Parse()
 	if err := run(*name, *file); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -124,37 +125,40 @@ func main() {
 func run(name, file string) error {
 	made := map[string]string{}
 	var names []string
-	keep := name == ""
 	for _, j := range jobs {
 		names = append(names, j.name)
 		if name != j.name && (name != "" || j.alone) {
 			continue
 		}
-		keep = keep || j.alone
 		begin := time.Now()
 		fmt.Printf("%s: %s\n", j.name, j.does)
 		rows, more, err := j.run()
 		if err != nil {
 			return fmt.Errorf("%s: %w", j.name, err)
 		}
-		text := table(j, rows, more)
+		text := table(j, rows, more, name != "")
 		fmt.Println(text + fmt.Sprintf("(%.0f s)\n", time.Since(begin).Seconds()))
 		made[j.name] = text
 	}
 	if len(made) == 0 {
 		return fmt.Errorf("there is no job %q: known are %s", name, strings.Join(names, ", "))
 	}
-	if file == "" || !keep {
+	if file == "" {
 		return nil
 	}
 	return write(file, made, name == "")
 }
 
-func table(j job, rows []row, more string) string {
+func table(j job, rows []row, more string, named bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### %s: %s\n\n", j.name, j.does)
 	if j.alone {
 		b.WriteString(madeBy("make bench-" + j.name))
+	} else if named {
+		b.WriteString(madeBy("make bench JOB=" + j.name))
+	}
+	if len(rows) == 0 {
+		return b.String() + more + "\n"
 	}
 	b.WriteString("| Workload | Dodona | Baseline | Compared with | Ratio | Goal | Result |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range rows {

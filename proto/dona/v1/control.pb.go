@@ -246,20 +246,20 @@ type TargetingRule_Operator int32
 
 const (
 	TargetingRule_OPERATOR_UNSPECIFIED TargetingRule_Operator = 0  // read as IN
-	TargetingRule_OPERATOR_IN          TargetingRule_Operator = 1  // a text, byte for byte: `CH` of CH, DE
-	TargetingRule_OPERATOR_NOT_IN      TargetingRule_Operator = 2  // a text that is none of them: `FR` of CH, DE
-	TargetingRule_OPERATOR_STARTS_WITH TargetingRule_Operator = 3  // a text, byte for byte, as the next two: `/admin/users` of /admin
-	TargetingRule_OPERATOR_ENDS_WITH   TargetingRule_Operator = 4  // `a@example.com` of @example.com
-	TargetingRule_OPERATOR_CONTAINS    TargetingRule_Operator = 5  // `robot` of bot
+	TargetingRule_OPERATOR_IN          TargetingRule_Operator = 1  // string equals a value, byte for byte
+	TargetingRule_OPERATOR_NOT_IN      TargetingRule_Operator = 2  // string equals none of the values
+	TargetingRule_OPERATOR_STARTS_WITH TargetingRule_Operator = 3  // string prefix
+	TargetingRule_OPERATOR_ENDS_WITH   TargetingRule_Operator = 4  // string suffix
+	TargetingRule_OPERATOR_CONTAINS    TargetingRule_Operator = 5  // substring
 	TargetingRule_OPERATOR_EXISTS      TargetingRule_Operator = 6  // any type; no values
-	TargetingRule_OPERATOR_NUM_LT      TargetingRule_Operator = 7  // a number, or a text that spells one as in JSON: `17` of 18. Whole numbers of any size compare exactly, others as float64
-	TargetingRule_OPERATOR_NUM_LE      TargetingRule_Operator = 8  // `18.0` of 18
-	TargetingRule_OPERATOR_NUM_GT      TargetingRule_Operator = 9  // `9007199254740993` of 9007199254740992
-	TargetingRule_OPERATOR_NUM_GE      TargetingRule_Operator = 10 // `2.5` of 2.5
-	TargetingRule_OPERATOR_SEMVER_LT   TargetingRule_Operator = 11 // a semantic version, with or without a v: `2.0.0-rc.1` of 2.0.0. Precedence of semver.org 2.0.0, section 11
-	TargetingRule_OPERATOR_SEMVER_GE   TargetingRule_Operator = 12 // `v1.10.0+build.7` of 1.9.0
-	TargetingRule_OPERATOR_CIDR        TargetingRule_Operator = 13 // an IP address within a prefix: `10.1.2.3` and `::ffff:10.1.2.3` of 10.0.0.0/8. A value may be an address
-	TargetingRule_OPERATOR_MATCHES     TargetingRule_Operator = 14 // RE2, found anywhere in the text: `golden` of ^gold
+	TargetingRule_OPERATOR_NUM_LT      TargetingRule_Operator = 7  // less than; takes a number or a string in JSON number syntax. Integers of any size compare exactly, others as float64
+	TargetingRule_OPERATOR_NUM_LE      TargetingRule_Operator = 8  // less than or equal
+	TargetingRule_OPERATOR_NUM_GT      TargetingRule_Operator = 9  // greater than
+	TargetingRule_OPERATOR_NUM_GE      TargetingRule_Operator = 10 // greater than or equal
+	TargetingRule_OPERATOR_SEMVER_LT   TargetingRule_Operator = 11 // earlier version; a leading v is allowed. Precedence of semver.org 2.0.0, section 11
+	TargetingRule_OPERATOR_SEMVER_GE   TargetingRule_Operator = 12 // same or later version
+	TargetingRule_OPERATOR_CIDR        TargetingRule_Operator = 13 // an IP address within a prefix; IPv4-mapped addresses count as IPv4. A value may be an address
+	TargetingRule_OPERATOR_MATCHES     TargetingRule_Operator = 14 // unanchored RE2 match
 )
 
 // Enum value maps for TargetingRule_Operator.
@@ -379,7 +379,7 @@ func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
 type ControlRolloutRequest_Action int32
 
 const (
-	ControlRolloutRequest_ACTION_UNSPECIFIED     ControlRolloutRequest_Action = 0 // refused
+	ControlRolloutRequest_ACTION_UNSPECIFIED     ControlRolloutRequest_Action = 0 // rejected
 	ControlRolloutRequest_ACTION_PAUSE           ControlRolloutRequest_Action = 1
 	ControlRolloutRequest_ACTION_RESUME          ControlRolloutRequest_Action = 2
 	ControlRolloutRequest_ACTION_PROMOTE_STEP    ControlRolloutRequest_Action = 3
@@ -449,7 +449,7 @@ const (
 	RolloutStatus_STATE_UNSPECIFIED RolloutStatus_State = 0
 	RolloutStatus_STATE_PENDING     RolloutStatus_State = 1 // no canary endpoint yet
 	RolloutStatus_STATE_PROGRESSING RolloutStatus_State = 2
-	RolloutStatus_STATE_HOLDING     RolloutStatus_State = 3 // dwell over, evidence missing
+	RolloutStatus_STATE_HOLDING     RolloutStatus_State = 3 // step duration elapsed, waiting for evidence
 	RolloutStatus_STATE_PAUSED      RolloutStatus_State = 4
 	RolloutStatus_STATE_PROMOTED    RolloutStatus_State = 5
 	RolloutStatus_STATE_ROLLED_BACK RolloutStatus_State = 6
@@ -513,7 +513,7 @@ func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
 type StartDeploymentRequest_Strategy int32
 
 const (
-	StartDeploymentRequest_STRATEGY_UNSPECIFIED StartDeploymentRequest_Strategy = 0 // refused
+	StartDeploymentRequest_STRATEGY_UNSPECIFIED StartDeploymentRequest_Strategy = 0 // rejected
 	StartDeploymentRequest_STRATEGY_RECREATE    StartDeploymentRequest_Strategy = 1
 	StartDeploymentRequest_STRATEGY_BLUE_GREEN  StartDeploymentRequest_Strategy = 2
 	StartDeploymentRequest_STRATEGY_CANARY      StartDeploymentRequest_Strategy = 3
@@ -1793,7 +1793,7 @@ type SetFlagRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Rule            *FlagRule              `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	Delete          bool                   `protobuf:"varint,2,opt,name=delete,proto3" json:"delete,omitempty"`
-	ExpectedVersion uint64                 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // FlagRule.version looked at; 0 = unconditional; FAILED_PRECONDITION on a mismatch
+	ExpectedVersion uint64                 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // the FlagRule.version last read; 0 = unconditional; FAILED_PRECONDITION on a mismatch
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2972,9 +2972,9 @@ type RolloutStatus struct {
 	StepStartedUnix  int64                  `protobuf:"varint,7,opt,name=step_started_unix,json=stepStartedUnix,proto3" json:"step_started_unix,omitempty"`
 	CanaryRequests   uint64                 `protobuf:"varint,8,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
 	CanaryErrors     uint64                 `protobuf:"varint,9,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
-	Reason           string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // one line for people: why this state, what is missing
+	Reason           string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // human-readable explanation of the state
 	Analysis         []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
-	DwellMs          uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // served so far in this step
+	DwellMs          uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // time elapsed in this step
 	RequestsNeeded   uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // until min_requests; 0 = enough
 	Steps            []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
 	Id               string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
@@ -4037,7 +4037,7 @@ func (x *SetSharedServiceRequest) GetDelete() bool {
 	return false
 }
 
-// What is absent or empty stays as it is.
+// Absent or empty fields keep their values.
 type SetServicePolicyRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4330,10 +4330,10 @@ func (x *StatusReply) GetWarnings() []string {
 	return nil
 }
 
-// What the checks of a service's endpoints say.
+// Health check results for a service.
 type CheckStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoints     []*EndpointHealth      `protobuf:"bytes,1,rep,name=endpoints,proto3" json:"endpoints,omitempty"`                            // by id, those out of the snapshot too
+	Endpoints     []*EndpointHealth      `protobuf:"bytes,1,rep,name=endpoints,proto3" json:"endpoints,omitempty"`                            // by id, including ejected endpoints
 	Alarm         string                 `protobuf:"bytes,2,opt,name=alarm,proto3" json:"alarm,omitempty"`                                    // why endpoints that failed stay in the snapshot; empty = no alarm
 	LiveCheckers  uint32                 `protobuf:"varint,3,opt,name=live_checkers,json=liveCheckers,proto3" json:"live_checkers,omitempty"` // that can run the probe
 	unknownFields protoimpl.UnknownFields
@@ -4395,7 +4395,7 @@ type EndpointHealth struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
 	State         EndpointHealth_State   `protobuf:"varint,2,opt,name=state,proto3,enum=dona.v1.EndpointHealth_State" json:"state,omitempty"`
-	Out           bool                   `protobuf:"varint,3,opt,name=out,proto3" json:"out,omitempty"`                                            // left the snapshot
+	Out           bool                   `protobuf:"varint,3,opt,name=out,proto3" json:"out,omitempty"`                                            // ejected from the snapshot
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                       // what the newest check saw
 	CheckedUnixMs int64                  `protobuf:"varint,5,opt,name=checked_unix_ms,json=checkedUnixMs,proto3" json:"checked_unix_ms,omitempty"` // when, by the store's clock; 0 = never
 	FailingUnixMs int64                  `protobuf:"varint,6,opt,name=failing_unix_ms,json=failingUnixMs,proto3" json:"failing_unix_ms,omitempty"` // first failure of the present run; 0 = not failing
@@ -4672,7 +4672,7 @@ type WatcherSummary struct {
 	Connected        uint32                 `protobuf:"varint,1,opt,name=connected,proto3" json:"connected,omitempty"`
 	OnCurrentVersion uint32                 `protobuf:"varint,2,opt,name=on_current_version,json=onCurrentVersion,proto3" json:"on_current_version,omitempty"`
 	Rejected         []*AppliedConfig       `protobuf:"bytes,3,rep,name=rejected,proto3" json:"rejected,omitempty"`
-	RejectedClients  uint32                 `protobuf:"varint,4,opt,name=rejected_clients,json=rejectedClients,proto3" json:"rejected_clients,omitempty"` // of the connected, those whose last word was a rejection; rejected holds equal words once
+	RejectedClients  uint32                 `protobuf:"varint,4,opt,name=rejected_clients,json=rejectedClients,proto3" json:"rejected_clients,omitempty"` // connected clients that rejected their latest snapshot; rejected lists distinct reasons
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5222,7 +5222,7 @@ type AttestationRequest struct {
 	ToUnix        int64                  `protobuf:"varint,3,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`             // 0 = now
 	Nonce         string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                              // echoed in the report
 	FromSeq       uint64                 `protobuf:"varint,5,opt,name=from_seq,json=fromSeq,proto3" json:"from_seq,omitempty"`          // instead of from_unix
-	MaxEntries    uint32                 `protobuf:"varint,6,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"` // 0 = 20,000; the report says where to go on
+	MaxEntries    uint32                 `protobuf:"varint,6,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"` // 0 = 20,000; continue from the report's next_seq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -49,168 +49,153 @@ const (
 // The service plane: discovery, routing weights, flag and residency rules for
 // proxyless clients; rollouts, delivery records and attestation for operators.
 type ControlPlaneClient interface {
-	// Lease-by-stream: the first message registers, later ones are heartbeats.
-	// Acceptance is sent at once as response headers (dona-lease-id,
-	// dona-heartbeat-ms); RegisterAck closes a graceful deregistration. The
-	// endpoint is gone when the stream breaks or heartbeats stop: after three that
-	// were missed. A stream that the host ends leaves the endpoint for as long, so
-	// that its process can come back.
+	// Registers an endpoint for the lifetime of the stream. The first message registers
+	// it; later ones are heartbeats. The host accepts immediately with the response
+	// headers dona-lease-id and dona-heartbeat-ms, and sends RegisterAck after a graceful
+	// deregistration. The endpoint is removed when the stream breaks or after three missed
+	// heartbeats. If the host closes the stream, the endpoint has three intervals to
+	// reconnect.
 	//
-	// When very many endpoints of a service go at once, removals are frozen and an
-	// alarm shows: a fault of the host or the network empties no snapshot.
+	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no message came; a field of the first one is not what its
-	//     limit allows; a later one changes fields 1 to 6 (one that is left empty
-	//     changes nothing) or has a utilization outside 0 to 1. The lease ends.
-	//   - ABORTED: a newer stream registered the same endpoint and has taken over, or
-	//     the lease ended because heartbeats were missed: register again.
-	//   - RESOURCE_EXHAUSTED: the service has 10,000 endpoints, its snapshot would be
-	//     larger than 4 MiB, or there are 5,000 services; heartbeats come faster than
-	//     10 a second with a burst of 20, and the lease ends.
-	//   - UNAVAILABLE: reason `draining`: this host stops or has not begun. Register
-	//     with another one, or again.
+	// Errors:
+	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
+	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
+	//     lease ends.
+	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
+	//     Register again.
+	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
+	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
+	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
+	//     host.
 	//
-	// Durability: soft. The endpoint is in snapshots at once and on disk with the
-	// next flush; what a crash takes, registrations bring back.
+	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
-	// Audit: `endpoint.register` when an endpoint is new or another than before, and
-	// `endpoint.gone` with why it went. One that comes back unchanged makes no entry.
+	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
+	// cause.
 	RegisterEndpoint(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[EndpointHeartbeat, RegisterAck], error)
-	// One service per stream. The first frame is always full, or "unchanged" if
-	// the client already holds the current version. With accept_delta the server
-	// may send deltas against the version it last sent on this stream. A service
-	// that nobody knows has an empty set of version 0, and the stream goes on when
-	// it appears. A client that holds a newer version than the store gets what
-	// there is, and the host an alarm.
+	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
+	// client has the current version. With accept_delta, later frames may be deltas
+	// against the previous frame. An unknown service has an empty snapshot with version 0
+	// until it is created. A client that is ahead of the store receives the store's
+	// version, and the host raises an alarm.
 	//
-	// The first change is sent at once, those that follow within 20 to 500 ms as one;
-	// removals, rollbacks, quarantine and residency do not wait.
+	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
+	// Removals, rollbacks, quarantine and residency changes skip the delay.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a name is not what its limit allows; last_checksum has
-	//     neither 32 bytes nor none.
-	//   - PERMISSION_DENIED: the service is shared, and not with this caller in this
-	//     region. An open stream ends with it when a change shuts its caller out.
-	//   - RESOURCE_EXHAUSTED: reason `resume`: nothing was read from the stream for
-	//     10 s, watch again with last_version. Without a reason: this host has 10,000
-	//     services watched already.
-	//   - UNAVAILABLE: reason `draining`: this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
+	//     bytes.
+	//   - PERMISSION_DENIED: the service is not shared with this caller in this region. This
+	//     also closes an open stream that loses access.
+	//   - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
+	//     with last_version. Without a reason: 10,000 services are already watched on this
+	//     host.
+	//   - UNAVAILABLE: reason `draining`: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchConfig(ctx context.Context, in *WatchConfigRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConfigSnapshot], error)
-	// Fenced by (reporter_id, sequence, digest): a replay is acknowledged and
-	// counted once; the same sequence with other content is ALREADY_EXISTS; a
-	// lower sequence is ABORTED. Acknowledged only after audits are durable. The
-	// digest is of the batch without its sequence, and kept for an hour after its
-	// last use.
+	// Reports call outcomes, flag exposures and residency decisions. Batches are
+	// deduplicated by reporter_id, sequence and a digest of the remaining content, kept
+	// for an hour after last use. A replay is acknowledged and counted once.
 	//
-	// Each item is checked by itself. A bad one is dropped and counted in `dropped`,
-	// the rest counts: one of an unknown service or variant, of a time more than 5 s
-	// ahead of the host's clock or more than 5 min behind it, or with a field that is
-	// not what its limit allows.
+	// Items are validated individually. An item is dropped and counted in `dropped` if it
+	// has an invalid field, an unknown service or variant, or a timestamp more than 5 s
+	// ahead of the host's clock or 5 min behind it.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: more than 4,096 items in all lists together; no reporter_id,
-	//     or a bad one; sequence 0 with anything else than calls.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry
-	//     repeats the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
+	// Errors:
+	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
+	//     invalid; sequence is 0 and the batch contains anything but calls.
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     identical.
+	//   - ABORTED: a higher sequence was already received.
 	//
-	// Durability: hard when the batch has audits, else soft.
+	// Durability: durable if the batch has audit events, otherwise best-effort.
 	//
-	// Audit: one `call.decision` for equal decisions of the batch, one
-	// `flag.exposure` for each service in it, and `stats.gap` in each service of the
-	// batch when sequences are missing before it.
+	// Audit: one `call.decision` per group of identical decisions; per service, one
+	// `flag.exposure`, and `stats.gap` if sequences were skipped.
 	ReportStats(ctx context.Context, in *StatsBatch, opts ...grpc.CallOption) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
 	//
-	// Refuses:
+	// Errors:
 	// - INVALID_ARGUMENT: caller_service or caller_region is invalid.
 	// - UNAVAILABLE: this host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchIngress(ctx context.Context, in *WatchIngressRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[IngressRules], error)
 	// Reports whether the clients connected to this host have stopped using a
 	// draining endpoint. Poll every host before you stop the endpoint.
 	//
-	// Refuses:
+	// Errors:
 	// - INVALID_ARGUMENT: service or endpoint_id is invalid.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetDrainStatus(ctx context.Context, in *GetDrainStatusRequest, opts ...grpc.CallOption) (*DrainStatus, error)
-	// Sets or deletes a flag. The first one makes the service. The same rule again
-	// changes nothing and makes no entry.
+	// Sets or deletes a flag, creating the service if needed. Setting the same rule again
+	// is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no rule; a bad service, flag or variant; rollout_percent
-	//     over 100, or above 0 without rollout_variant; a targeting rule without
-	//     attribute, variant or values, EXISTS with values, an operator that is none, or a
-	//     value that its operator does not take; patterns of more than 10,000 steps in one
-	//     flag, repetitions counted out; a hash_version over 1.
-	//   - NOT_FOUND: delete, and there is no such flag.
-	//   - FAILED_PRECONDITION: expected_version is not the flag's version now.
-	//   - RESOURCE_EXHAUSTED: 1,000 flags of the service, 4 MiB of its snapshot, or
-	//     5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
+	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
+	//     variant or values, or has an unknown operator or unsuitable values; patterns
+	//     exceed 10,000 steps; hash_version exceeds 1.
+	//   - NOT_FOUND: the flag to delete does not exist.
+	//   - FAILED_PRECONDITION: expected_version does not match.
+	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `flag.set` with a hash of the targeting rules instead of their values,
-	// `flag.delete`.
+	// Audit: `flag.set`, with a hash in place of the targeting rules; `flag.delete`.
 	SetFlag(ctx context.Context, in *SetFlagRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Starts a canary rollout: PENDING, with all traffic on the stable variant. The
-	// request of the rollout that lives already changes nothing and is no error;
-	// supersede and retry do not make it another one. Any canary is accepted: the
-	// rollout waits for its first endpoint.
+	// Starts a canary rollout. It stays PENDING, with all traffic on stable, until the
+	// canary has an endpoint. Repeating the active rollout's request is a no-op,
+	// regardless of supersede and retry.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: steps that are none, more than 50, not strictly rising from
-	//     1, or do not end at 100; step_seconds not 1 to 86,400; a percent over 100; equal
-	//     variants; more than 16 queries, a name used twice, a bound that is not finite,
-	//     no bound at all for a provider without a verdict of its own, no query, a URL
-	//     that is not http or https or has a password, a timeout over 5 s, a provider
-	//     that does not exist, or a config that its schema refuses.
-	//   - FAILED_PRECONDITION: stable_variant has no endpoint (so an unknown service,
-	//     too), does not hold 100 % of the weights, or is quarantined; another rollout
-	//     is PENDING, PROGRESSING, HOLDING or PAUSED and supersede is not set, or goes
-	//     back to another stable variant; the canary is quarantined after ROLLED_BACK
-	//     and retry is not set. A rollout that ended as PROMOTED, ABORTED or SUPERSEDED is
-	//     in nobody's way.
-	//   - RESOURCE_EXHAUSTED: the snapshot would be larger than 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: a provider that never ran cannot say whether it
-	//     takes its query.
+	// Errors:
+	//   - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
+	//     not end at 100%; a duration, percentage or gate setting is out of range; the
+	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
+	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
+	//     contains a password, a timeout over 5 s, an unknown provider or an invalid config.
+	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
+	//     is quarantined; another rollout is active and supersede is not set, or it has a
+	//     different stable variant; the canary is quarantined and retry is not set.
+	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `rollout.start`; before it `rollout.supersede` of the one replaced and
-	// `quarantine.lift` of a canary that is retried.
+	// Audit: `rollout.start`, preceded by `rollout.supersede` or `quarantine.lift` where
+	// they apply.
 	StartRollout(ctx context.Context, in *StartRolloutRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Pauses, resumes, promotes or aborts the service's rollout, or lifts a
-	// quarantine, and answers with the status right after it.
+	// Pauses, resumes, approves, promotes, aborts or rolls back the service's rollout, or
+	// lifts a quarantine. Returns the resulting status.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; an action that is none; a reason of more than
-	//     4 KiB or with control characters; LIFT_QUARANTINE without a variant.
-	//   - NOT_FOUND: there is no such service, or it has no rollout.
-	//   - FAILED_PRECONDITION: the state does not allow the action (the table below); a
-	//     BREACH stands or the canary has no legal endpoint, for both promotions; the
-	//     variant is not quarantined.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
+	//     has control characters; LIFT_QUARANTINE has no variant.
+	//   - NOT_FOUND: the service does not exist or has no rollout.
+	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
+	//     during a BREACH or without an eligible canary endpoint; the variant is not
+	//     quarantined.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `rollout.pause`, `rollout.resume`, `rollout.step`, `rollout.promote`,
-	// `rollout.abort`, `quarantine.lift`, with the reason.
+	// `rollout.abort`, `rollout.rollback` or `quarantine.lift`, with the reason.
+	// `rollout.hold` if a rollback or abort is deferred because stable cannot serve.
 	ControlRollout(ctx context.Context, in *ControlRolloutRequest, opts ...grpc.CallOption) (*RolloutStatus, error)
 	// Sets or clears the traffic split of a service without a rollout.
 	//
-	// Refuses:
+	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
 	//     weights do not add up to 100%.
 	//   - NOT_FOUND: the service does not exist.
@@ -218,154 +203,151 @@ type ControlPlaneClient interface {
 	//     weight is quarantined or has no eligible endpoint; clear is set while the
 	//     policy has hold_new_variants.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `weights.set`.
 	SetWeights(ctx context.Context, in *SetWeightsRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Keeps a build of a service for good. The first one makes the service. The same
-	// version with the same digest again returns what is there, whatever else the
-	// request says.
+	// Permanently records a build, creating the service if needed. Repeating a version and
+	// digest returns the existing artifact and ignores the other fields.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, version or digest; a uri of more than 2 KiB or
-	//     with user info; more than 32 labels, or a bad one.
-	//   - ALREADY_EXISTS: the version has another digest.
-	//   - RESOURCE_EXHAUSTED: 10,000 artifacts of the service, or 5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
+	//     2 KiB or contains credentials.
+	//   - ALREADY_EXISTS: the version has a different digest.
+	//   - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `artifact.register`.
 	RegisterArtifact(ctx context.Context, in *RegisterArtifactRequest, opts ...grpc.CallOption) (*Artifact, error)
-	// Binds an artifact, a variant and a configuration under the service's next
-	// number. Each call makes a release.
+	// Binds an artifact, a variant and a configuration under the service's next release
+	// number. Every call creates a release.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, artifact_id or variant; an artifact of another
-	//     service; a configuration of more than 64 KiB, or with an empty key or one of
-	//     more than 128 bytes.
-	//   - NOT_FOUND: there is no such artifact.
-	//   - RESOURCE_EXHAUSTED: 10,000 releases of the service.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
+	//     configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
+	//   - NOT_FOUND: the artifact does not exist.
+	//   - RESOURCE_EXHAUSTED: the service has 10,000 releases.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `release.create`, without the configuration.
 	CreateRelease(ctx context.Context, in *CreateReleaseRequest, opts ...grpc.CallOption) (*Release, error)
-	// Brings a release to where requests are: WAITING until each region has an
-	// endpoint of its variant, then by the strategy. The request of the deployment
-	// that lives already returns that one. Another one that is still WAITING ends as
-	// FAILED and makes room.
+	// Deploys a release: waits until every region has an endpoint of its variant, then
+	// applies the strategy. Repeating the active deployment's request returns that
+	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad release_id, environment or region; no strategy;
-	//     ready_timeout_seconds over a day; CANARY without canary, another strategy with
-	//     it, or in canary whatever StartRollout calls invalid.
-	//   - NOT_FOUND: there is no such release.
-	//   - FAILED_PRECONDITION: another deployment is RUNNING; a rollout moves the
-	//     traffic, for RECREATE and BLUE_GREEN; the variant is quarantined; BLUE_GREEN,
-	//     and the variant has all traffic already; several variants serve without
-	//     weights, so that RECREATE and BLUE_GREEN cannot keep the traffic where it is;
-	//     canary names another canary than the release, or its variant as the stable
-	//     one; whatever else StartRollout refuses at the state.
-	//   - RESOURCE_EXHAUSTED: the snapshot would be larger than 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`, as StartRollout.
+	// Errors:
+	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
+	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
+	//     for another strategy.
+	//   - NOT_FOUND: the release does not exist.
+	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
+	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
+	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
+	//     conflict with the release, or a precondition of StartRollout fails.
+	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `deployment.start`, and `deployment.end` of one that made room and at
-	// the end.
+	// Audit: `deployment.start`; `deployment.end` when a deployment finishes or is
+	// replaced.
 	StartDeployment(ctx context.Context, in *StartDeploymentRequest, opts ...grpc.CallOption) (*Deployment, error)
-	// Sets or deletes the rule that leads a host and path prefix to a service. The
-	// same rule again changes nothing and makes no entry.
+	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
+	// same rule again is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, host, path_prefix or region; more than 64
-	//     regions, or one twice.
-	//   - NOT_FOUND: there is no such service; delete, and it has no such rule.
-	//   - ALREADY_EXISTS: host and path_prefix lead to another service.
-	//   - RESOURCE_EXHAUSTED: 100 rules of the service.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
+	//     are repeated or more than 64.
+	//   - NOT_FOUND: the service, or the rule to delete, does not exist.
+	//   - ALREADY_EXISTS: the host and path_prefix belong to another service.
+	//   - RESOURCE_EXHAUSTED: the service has 100 rules.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `ingress.set`, `ingress.delete`.
 	SetIngress(ctx context.Context, in *SetIngressRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Says who may watch a service, or with delete that everyone may again. It makes
-	// the service when it is new. Streams of those shut out end at once.
+	// Restricts which workloads may watch a service, or removes the restriction. Creates
+	// the service if needed. Streams that lose access are closed immediately.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; no consumers, more than 500, or one twice; a
-	//     bad region.
-	//   - NOT_FOUND: delete, and nothing is set.
-	//   - RESOURCE_EXHAUSTED: 5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
+	//     500.
+	//   - NOT_FOUND: there is no restriction to delete.
+	//   - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `shared.set`, `shared.delete`.
 	SetSharedService(ctx context.Context, in *SetSharedServiceRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Changes residency, strategy and probe: what is absent or empty stays. It makes
-	// the service when it is new. The same policy again changes nothing and makes no
-	// entry.
+	// Updates a service's policy, creating the service if needed. Absent or empty fields
+	// keep their values. Setting the same policy again is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; nothing to change; residency without regions,
-	//     or together with clear_residency; a strategy or probe plugin that does not
-	//     exist, or a config that its schema refuses; a probe_config without a probe.
-	//   - RESOURCE_EXHAUSTED: 4 MiB of the snapshot, or 5,000 services.
-	//   - UNAVAILABLE: reason `plugin`: one that never ran cannot say whether it takes
-	//     its config.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
+	//     regions or is combined with clear_residency; a plugin does not exist or its config
+	//     is invalid; probe_config has no probe.
+	//   - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
+	//     weights.
+	//   - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `policy.set`, with what changed.
+	// Audit: `policy.set`, with the changes.
 	SetServicePolicy(ctx context.Context, in *SetServicePolicyRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Everything about one service at one revision; the watchers are those of the
-	// host that answers.
+	// Returns a service's status at one revision. Watcher counts cover only the responding
+	// host.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*StatusReply, error)
-	// The status now and whenever it changed, at most four times a second. It looks
-	// once a second also without a change, since windows slide.
+	// Streams the current status and its changes, at most four times per second.
+	// Sliding-window statistics are refreshed every second.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service, or not any more.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StatusReply], error)
-	// The names of all services, sorted. One with nothing but past endpoints is no
-	// longer among them after 24 h.
+	// Lists service names in sorted order. A service that only ever had endpoints is
+	// removed 24 h after the last one leaves.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesReply, error)
-	// A service's artifacts, the newest first: 1,000, or as many as fit in 4 MiB.
+	// Lists a service's artifacts, newest first, up to 1,000 or 4 MiB.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListArtifacts(ctx context.Context, in *ListArtifactsRequest, opts ...grpc.CallOption) (*ListArtifactsReply, error)
-	// A service's releases, the newest first: 1,000, or as many as fit in 4 MiB.
+	// Lists a service's releases, newest first, up to 1,000 or 4 MiB.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListReleases(ctx context.Context, in *ListReleasesRequest, opts ...grpc.CallOption) (*ListReleasesReply, error)
@@ -374,7 +356,7 @@ type ControlPlaneClient interface {
 	// gaps that holds all of the range. What does not fit follows from the report's
 	// next_seq on.
 	//
-	// Refuses:
+	// Errors:
 	//   - INVALID_ARGUMENT: a bad service or nonce; a time that is negative or too large;
 	//     from_unix after to_unix, or beside from_seq; more than 20,000 max_entries.
 	//   - NOT_FOUND: there is no such service.
@@ -645,168 +627,153 @@ func (c *controlPlaneClient) GetAttestation(ctx context.Context, in *Attestation
 // The service plane: discovery, routing weights, flag and residency rules for
 // proxyless clients; rollouts, delivery records and attestation for operators.
 type ControlPlaneServer interface {
-	// Lease-by-stream: the first message registers, later ones are heartbeats.
-	// Acceptance is sent at once as response headers (dona-lease-id,
-	// dona-heartbeat-ms); RegisterAck closes a graceful deregistration. The
-	// endpoint is gone when the stream breaks or heartbeats stop: after three that
-	// were missed. A stream that the host ends leaves the endpoint for as long, so
-	// that its process can come back.
+	// Registers an endpoint for the lifetime of the stream. The first message registers
+	// it; later ones are heartbeats. The host accepts immediately with the response
+	// headers dona-lease-id and dona-heartbeat-ms, and sends RegisterAck after a graceful
+	// deregistration. The endpoint is removed when the stream breaks or after three missed
+	// heartbeats. If the host closes the stream, the endpoint has three intervals to
+	// reconnect.
 	//
-	// When very many endpoints of a service go at once, removals are frozen and an
-	// alarm shows: a fault of the host or the network empties no snapshot.
+	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no message came; a field of the first one is not what its
-	//     limit allows; a later one changes fields 1 to 6 (one that is left empty
-	//     changes nothing) or has a utilization outside 0 to 1. The lease ends.
-	//   - ABORTED: a newer stream registered the same endpoint and has taken over, or
-	//     the lease ended because heartbeats were missed: register again.
-	//   - RESOURCE_EXHAUSTED: the service has 10,000 endpoints, its snapshot would be
-	//     larger than 4 MiB, or there are 5,000 services; heartbeats come faster than
-	//     10 a second with a burst of 20, and the lease ends.
-	//   - UNAVAILABLE: reason `draining`: this host stops or has not begun. Register
-	//     with another one, or again.
+	// Errors:
+	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
+	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
+	//     lease ends.
+	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
+	//     Register again.
+	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
+	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
+	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
+	//     host.
 	//
-	// Durability: soft. The endpoint is in snapshots at once and on disk with the
-	// next flush; what a crash takes, registrations bring back.
+	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
-	// Audit: `endpoint.register` when an endpoint is new or another than before, and
-	// `endpoint.gone` with why it went. One that comes back unchanged makes no entry.
+	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
+	// cause.
 	RegisterEndpoint(grpc.ClientStreamingServer[EndpointHeartbeat, RegisterAck]) error
-	// One service per stream. The first frame is always full, or "unchanged" if
-	// the client already holds the current version. With accept_delta the server
-	// may send deltas against the version it last sent on this stream. A service
-	// that nobody knows has an empty set of version 0, and the stream goes on when
-	// it appears. A client that holds a newer version than the store gets what
-	// there is, and the host an alarm.
+	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
+	// client has the current version. With accept_delta, later frames may be deltas
+	// against the previous frame. An unknown service has an empty snapshot with version 0
+	// until it is created. A client that is ahead of the store receives the store's
+	// version, and the host raises an alarm.
 	//
-	// The first change is sent at once, those that follow within 20 to 500 ms as one;
-	// removals, rollbacks, quarantine and residency do not wait.
+	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
+	// Removals, rollbacks, quarantine and residency changes skip the delay.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a name is not what its limit allows; last_checksum has
-	//     neither 32 bytes nor none.
-	//   - PERMISSION_DENIED: the service is shared, and not with this caller in this
-	//     region. An open stream ends with it when a change shuts its caller out.
-	//   - RESOURCE_EXHAUSTED: reason `resume`: nothing was read from the stream for
-	//     10 s, watch again with last_version. Without a reason: this host has 10,000
-	//     services watched already.
-	//   - UNAVAILABLE: reason `draining`: this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
+	//     bytes.
+	//   - PERMISSION_DENIED: the service is not shared with this caller in this region. This
+	//     also closes an open stream that loses access.
+	//   - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
+	//     with last_version. Without a reason: 10,000 services are already watched on this
+	//     host.
+	//   - UNAVAILABLE: reason `draining`: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchConfig(*WatchConfigRequest, grpc.ServerStreamingServer[ConfigSnapshot]) error
-	// Fenced by (reporter_id, sequence, digest): a replay is acknowledged and
-	// counted once; the same sequence with other content is ALREADY_EXISTS; a
-	// lower sequence is ABORTED. Acknowledged only after audits are durable. The
-	// digest is of the batch without its sequence, and kept for an hour after its
-	// last use.
+	// Reports call outcomes, flag exposures and residency decisions. Batches are
+	// deduplicated by reporter_id, sequence and a digest of the remaining content, kept
+	// for an hour after last use. A replay is acknowledged and counted once.
 	//
-	// Each item is checked by itself. A bad one is dropped and counted in `dropped`,
-	// the rest counts: one of an unknown service or variant, of a time more than 5 s
-	// ahead of the host's clock or more than 5 min behind it, or with a field that is
-	// not what its limit allows.
+	// Items are validated individually. An item is dropped and counted in `dropped` if it
+	// has an invalid field, an unknown service or variant, or a timestamp more than 5 s
+	// ahead of the host's clock or 5 min behind it.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: more than 4,096 items in all lists together; no reporter_id,
-	//     or a bad one; sequence 0 with anything else than calls.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry
-	//     repeats the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
+	// Errors:
+	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
+	//     invalid; sequence is 0 and the batch contains anything but calls.
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     identical.
+	//   - ABORTED: a higher sequence was already received.
 	//
-	// Durability: hard when the batch has audits, else soft.
+	// Durability: durable if the batch has audit events, otherwise best-effort.
 	//
-	// Audit: one `call.decision` for equal decisions of the batch, one
-	// `flag.exposure` for each service in it, and `stats.gap` in each service of the
-	// batch when sequences are missing before it.
+	// Audit: one `call.decision` per group of identical decisions; per service, one
+	// `flag.exposure`, and `stats.gap` if sequences were skipped.
 	ReportStats(context.Context, *StatsBatch) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
 	//
-	// Refuses:
+	// Errors:
 	// - INVALID_ARGUMENT: caller_service or caller_region is invalid.
 	// - UNAVAILABLE: this host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchIngress(*WatchIngressRequest, grpc.ServerStreamingServer[IngressRules]) error
 	// Reports whether the clients connected to this host have stopped using a
 	// draining endpoint. Poll every host before you stop the endpoint.
 	//
-	// Refuses:
+	// Errors:
 	// - INVALID_ARGUMENT: service or endpoint_id is invalid.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetDrainStatus(context.Context, *GetDrainStatusRequest) (*DrainStatus, error)
-	// Sets or deletes a flag. The first one makes the service. The same rule again
-	// changes nothing and makes no entry.
+	// Sets or deletes a flag, creating the service if needed. Setting the same rule again
+	// is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no rule; a bad service, flag or variant; rollout_percent
-	//     over 100, or above 0 without rollout_variant; a targeting rule without
-	//     attribute, variant or values, EXISTS with values, an operator that is none, or a
-	//     value that its operator does not take; patterns of more than 10,000 steps in one
-	//     flag, repetitions counted out; a hash_version over 1.
-	//   - NOT_FOUND: delete, and there is no such flag.
-	//   - FAILED_PRECONDITION: expected_version is not the flag's version now.
-	//   - RESOURCE_EXHAUSTED: 1,000 flags of the service, 4 MiB of its snapshot, or
-	//     5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
+	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
+	//     variant or values, or has an unknown operator or unsuitable values; patterns
+	//     exceed 10,000 steps; hash_version exceeds 1.
+	//   - NOT_FOUND: the flag to delete does not exist.
+	//   - FAILED_PRECONDITION: expected_version does not match.
+	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `flag.set` with a hash of the targeting rules instead of their values,
-	// `flag.delete`.
+	// Audit: `flag.set`, with a hash in place of the targeting rules; `flag.delete`.
 	SetFlag(context.Context, *SetFlagRequest) (*Empty, error)
-	// Starts a canary rollout: PENDING, with all traffic on the stable variant. The
-	// request of the rollout that lives already changes nothing and is no error;
-	// supersede and retry do not make it another one. Any canary is accepted: the
-	// rollout waits for its first endpoint.
+	// Starts a canary rollout. It stays PENDING, with all traffic on stable, until the
+	// canary has an endpoint. Repeating the active rollout's request is a no-op,
+	// regardless of supersede and retry.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: steps that are none, more than 50, not strictly rising from
-	//     1, or do not end at 100; step_seconds not 1 to 86,400; a percent over 100; equal
-	//     variants; more than 16 queries, a name used twice, a bound that is not finite,
-	//     no bound at all for a provider without a verdict of its own, no query, a URL
-	//     that is not http or https or has a password, a timeout over 5 s, a provider
-	//     that does not exist, or a config that its schema refuses.
-	//   - FAILED_PRECONDITION: stable_variant has no endpoint (so an unknown service,
-	//     too), does not hold 100 % of the weights, or is quarantined; another rollout
-	//     is PENDING, PROGRESSING, HOLDING or PAUSED and supersede is not set, or goes
-	//     back to another stable variant; the canary is quarantined after ROLLED_BACK
-	//     and retry is not set. A rollout that ended as PROMOTED, ABORTED or SUPERSEDED is
-	//     in nobody's way.
-	//   - RESOURCE_EXHAUSTED: the snapshot would be larger than 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: a provider that never ran cannot say whether it
-	//     takes its query.
+	// Errors:
+	//   - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
+	//     not end at 100%; a duration, percentage or gate setting is out of range; the
+	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
+	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
+	//     contains a password, a timeout over 5 s, an unknown provider or an invalid config.
+	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
+	//     is quarantined; another rollout is active and supersede is not set, or it has a
+	//     different stable variant; the canary is quarantined and retry is not set.
+	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `rollout.start`; before it `rollout.supersede` of the one replaced and
-	// `quarantine.lift` of a canary that is retried.
+	// Audit: `rollout.start`, preceded by `rollout.supersede` or `quarantine.lift` where
+	// they apply.
 	StartRollout(context.Context, *StartRolloutRequest) (*Empty, error)
-	// Pauses, resumes, promotes or aborts the service's rollout, or lifts a
-	// quarantine, and answers with the status right after it.
+	// Pauses, resumes, approves, promotes, aborts or rolls back the service's rollout, or
+	// lifts a quarantine. Returns the resulting status.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; an action that is none; a reason of more than
-	//     4 KiB or with control characters; LIFT_QUARANTINE without a variant.
-	//   - NOT_FOUND: there is no such service, or it has no rollout.
-	//   - FAILED_PRECONDITION: the state does not allow the action (the table below); a
-	//     BREACH stands or the canary has no legal endpoint, for both promotions; the
-	//     variant is not quarantined.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
+	//     has control characters; LIFT_QUARANTINE has no variant.
+	//   - NOT_FOUND: the service does not exist or has no rollout.
+	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
+	//     during a BREACH or without an eligible canary endpoint; the variant is not
+	//     quarantined.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `rollout.pause`, `rollout.resume`, `rollout.step`, `rollout.promote`,
-	// `rollout.abort`, `quarantine.lift`, with the reason.
+	// `rollout.abort`, `rollout.rollback` or `quarantine.lift`, with the reason.
+	// `rollout.hold` if a rollback or abort is deferred because stable cannot serve.
 	ControlRollout(context.Context, *ControlRolloutRequest) (*RolloutStatus, error)
 	// Sets or clears the traffic split of a service without a rollout.
 	//
-	// Refuses:
+	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
 	//     weights do not add up to 100%.
 	//   - NOT_FOUND: the service does not exist.
@@ -814,154 +781,151 @@ type ControlPlaneServer interface {
 	//     weight is quarantined or has no eligible endpoint; clear is set while the
 	//     policy has hold_new_variants.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `weights.set`.
 	SetWeights(context.Context, *SetWeightsRequest) (*Empty, error)
-	// Keeps a build of a service for good. The first one makes the service. The same
-	// version with the same digest again returns what is there, whatever else the
-	// request says.
+	// Permanently records a build, creating the service if needed. Repeating a version and
+	// digest returns the existing artifact and ignores the other fields.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, version or digest; a uri of more than 2 KiB or
-	//     with user info; more than 32 labels, or a bad one.
-	//   - ALREADY_EXISTS: the version has another digest.
-	//   - RESOURCE_EXHAUSTED: 10,000 artifacts of the service, or 5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
+	//     2 KiB or contains credentials.
+	//   - ALREADY_EXISTS: the version has a different digest.
+	//   - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `artifact.register`.
 	RegisterArtifact(context.Context, *RegisterArtifactRequest) (*Artifact, error)
-	// Binds an artifact, a variant and a configuration under the service's next
-	// number. Each call makes a release.
+	// Binds an artifact, a variant and a configuration under the service's next release
+	// number. Every call creates a release.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, artifact_id or variant; an artifact of another
-	//     service; a configuration of more than 64 KiB, or with an empty key or one of
-	//     more than 128 bytes.
-	//   - NOT_FOUND: there is no such artifact.
-	//   - RESOURCE_EXHAUSTED: 10,000 releases of the service.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
+	//     configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
+	//   - NOT_FOUND: the artifact does not exist.
+	//   - RESOURCE_EXHAUSTED: the service has 10,000 releases.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `release.create`, without the configuration.
 	CreateRelease(context.Context, *CreateReleaseRequest) (*Release, error)
-	// Brings a release to where requests are: WAITING until each region has an
-	// endpoint of its variant, then by the strategy. The request of the deployment
-	// that lives already returns that one. Another one that is still WAITING ends as
-	// FAILED and makes room.
+	// Deploys a release: waits until every region has an endpoint of its variant, then
+	// applies the strategy. Repeating the active deployment's request returns that
+	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad release_id, environment or region; no strategy;
-	//     ready_timeout_seconds over a day; CANARY without canary, another strategy with
-	//     it, or in canary whatever StartRollout calls invalid.
-	//   - NOT_FOUND: there is no such release.
-	//   - FAILED_PRECONDITION: another deployment is RUNNING; a rollout moves the
-	//     traffic, for RECREATE and BLUE_GREEN; the variant is quarantined; BLUE_GREEN,
-	//     and the variant has all traffic already; several variants serve without
-	//     weights, so that RECREATE and BLUE_GREEN cannot keep the traffic where it is;
-	//     canary names another canary than the release, or its variant as the stable
-	//     one; whatever else StartRollout refuses at the state.
-	//   - RESOURCE_EXHAUSTED: the snapshot would be larger than 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`, as StartRollout.
+	// Errors:
+	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
+	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
+	//     for another strategy.
+	//   - NOT_FOUND: the release does not exist.
+	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
+	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
+	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
+	//     conflict with the release, or a precondition of StartRollout fails.
+	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `deployment.start`, and `deployment.end` of one that made room and at
-	// the end.
+	// Audit: `deployment.start`; `deployment.end` when a deployment finishes or is
+	// replaced.
 	StartDeployment(context.Context, *StartDeploymentRequest) (*Deployment, error)
-	// Sets or deletes the rule that leads a host and path prefix to a service. The
-	// same rule again changes nothing and makes no entry.
+	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
+	// same rule again is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service, host, path_prefix or region; more than 64
-	//     regions, or one twice.
-	//   - NOT_FOUND: there is no such service; delete, and it has no such rule.
-	//   - ALREADY_EXISTS: host and path_prefix lead to another service.
-	//   - RESOURCE_EXHAUSTED: 100 rules of the service.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
+	//     are repeated or more than 64.
+	//   - NOT_FOUND: the service, or the rule to delete, does not exist.
+	//   - ALREADY_EXISTS: the host and path_prefix belong to another service.
+	//   - RESOURCE_EXHAUSTED: the service has 100 rules.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `ingress.set`, `ingress.delete`.
 	SetIngress(context.Context, *SetIngressRequest) (*Empty, error)
-	// Says who may watch a service, or with delete that everyone may again. It makes
-	// the service when it is new. Streams of those shut out end at once.
+	// Restricts which workloads may watch a service, or removes the restriction. Creates
+	// the service if needed. Streams that lose access are closed immediately.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; no consumers, more than 500, or one twice; a
-	//     bad region.
-	//   - NOT_FOUND: delete, and nothing is set.
-	//   - RESOURCE_EXHAUSTED: 5,000 services.
+	// Errors:
+	//   - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
+	//     500.
+	//   - NOT_FOUND: there is no restriction to delete.
+	//   - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `shared.set`, `shared.delete`.
 	SetSharedService(context.Context, *SetSharedServiceRequest) (*Empty, error)
-	// Changes residency, strategy and probe: what is absent or empty stays. It makes
-	// the service when it is new. The same policy again changes nothing and makes no
-	// entry.
+	// Updates a service's policy, creating the service if needed. Absent or empty fields
+	// keep their values. Setting the same policy again is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad service; nothing to change; residency without regions,
-	//     or together with clear_residency; a strategy or probe plugin that does not
-	//     exist, or a config that its schema refuses; a probe_config without a probe.
-	//   - RESOURCE_EXHAUSTED: 4 MiB of the snapshot, or 5,000 services.
-	//   - UNAVAILABLE: reason `plugin`: one that never ran cannot say whether it takes
-	//     its config.
+	// Errors:
+	//   - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
+	//     regions or is combined with clear_residency; a plugin does not exist or its config
+	//     is invalid; probe_config has no probe.
+	//   - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
+	//     weights.
+	//   - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `policy.set`, with what changed.
+	// Audit: `policy.set`, with the changes.
 	SetServicePolicy(context.Context, *SetServicePolicyRequest) (*Empty, error)
-	// Everything about one service at one revision; the watchers are those of the
-	// host that answers.
+	// Returns a service's status at one revision. Watcher counts cover only the responding
+	// host.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetStatus(context.Context, *GetStatusRequest) (*StatusReply, error)
-	// The status now and whenever it changed, at most four times a second. It looks
-	// once a second also without a change, since windows slide.
+	// Streams the current status and its changes, at most four times per second.
+	// Sliding-window statistics are refreshed every second.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service, or not any more.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	WatchStatus(*GetStatusRequest, grpc.ServerStreamingServer[StatusReply]) error
-	// The names of all services, sorted. One with nothing but past endpoints is no
-	// longer among them after 24 h.
+	// Lists service names in sorted order. A service that only ever had endpoints is
+	// removed 24 h after the last one leaves.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesReply, error)
-	// A service's artifacts, the newest first: 1,000, or as many as fit in 4 MiB.
+	// Lists a service's artifacts, newest first, up to 1,000 or 4 MiB.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListArtifacts(context.Context, *ListArtifactsRequest) (*ListArtifactsReply, error)
-	// A service's releases, the newest first: 1,000, or as many as fit in 4 MiB.
+	// Lists a service's releases, newest first, up to 1,000 or 4 MiB.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad service.
-	// - NOT_FOUND: there is no such service.
+	// Errors:
+	// - INVALID_ARGUMENT: the service name is invalid.
+	// - NOT_FOUND: the service does not exist.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListReleases(context.Context, *ListReleasesRequest) (*ListReleasesReply, error)
@@ -970,7 +934,7 @@ type ControlPlaneServer interface {
 	// gaps that holds all of the range. What does not fit follows from the report's
 	// next_seq on.
 	//
-	// Refuses:
+	// Errors:
 	//   - INVALID_ARGUMENT: a bad service or nonce; a time that is negative or too large;
 	//     from_unix after to_unix, or beside from_seq; more than 20,000 max_entries.
 	//   - NOT_FOUND: there is no such service.

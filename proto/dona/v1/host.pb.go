@@ -24,7 +24,7 @@ const (
 type RolloverCARequest_Step int32
 
 const (
-	RolloverCARequest_STEP_UNSPECIFIED RolloverCARequest_Step = 0 // refused
+	RolloverCARequest_STEP_UNSPECIFIED RolloverCARequest_Step = 0 // rejected
 	RolloverCARequest_STEP_PREPARE     RolloverCARequest_Step = 1
 	RolloverCARequest_STEP_ACTIVATE    RolloverCARequest_Step = 2
 	RolloverCARequest_STEP_RETIRE      RolloverCARequest_Step = 3
@@ -703,9 +703,9 @@ func (*CheckStoreRequest) Descriptor() ([]byte, []int) {
 type CheckStoreReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Services      uint32                 `protobuf:"varint,1,opt,name=services,proto3" json:"services,omitempty"`
-	Records       uint64                 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`  // that were read and parse
-	Chains        []*CheckedChain        `protobuf:"bytes,3,rep,name=chains,proto3" json:"chains,omitempty"`     // those that hold
-	Problems      []string               `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"` // at most 100; empty = all holds
+	Records       uint64                 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`  // read and parsed successfully
+	Chains        []*CheckedChain        `protobuf:"bytes,3,rep,name=chains,proto3" json:"chains,omitempty"`     // chains that passed verification
+	Problems      []string               `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"` // at most 100; empty if the store is valid
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -39,125 +39,124 @@ const (
 // The host itself: plugins, store, tokens, trust. Roles: admin only. It answers
 // also while the host waits for its store.
 type HostAdminClient interface {
-	// Every plugin that the host knows: state, process, starts and ends.
+	// Lists this host's plugins with their state, process, and start and exit counts.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListPlugins(ctx context.Context, in *ListPluginsRequest, opts ...grpc.CallOption) (*ListPluginsReply, error)
-	// Replaces a plugin's process by a new one when that has proven to work; no call
-	// is lost. A caller that goes away does not end it.
+	// Starts a new plugin process and switches to it once it passes its startup checks,
+	// without dropping calls. Cancelling the RPC does not cancel the reload.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a kind that is none, or a bad name.
-	//   - NOT_FOUND: there is no such plugin.
-	//   - FAILED_PRECONDITION: reason `plugin`: the new process did not work. The old one,
-	//     if there was one, goes on serving.
-	//   - UNAVAILABLE: this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: the kind or name is invalid.
+	//   - NOT_FOUND: the plugin does not exist.
+	//   - FAILED_PRECONDITION: reason `plugin`: the new process failed. The old one, if any,
+	//     keeps serving.
+	//   - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: hard: the entry is there before anything is done.
+	// Durability: durable.
 	//
-	// Audit: `plugin.reload` twice, by the caller who asks and by the host when the
-	// new process has taken over.
+	// Audit: `plugin.reload`, before the reload starts and again when the new process
+	// takes over.
 	ReloadPlugin(ctx context.Context, in *PluginRequest, opts ...grpc.CallOption) (*PluginStatus, error)
-	// Brings a plugin back from backoff, quarantine or rejection, and forgets how
-	// often it ended. It does not wait for the start; one that runs goes on.
+	// Clears a plugin's backoff, quarantine or rejection and its crash history. Does not
+	// wait for it to start, or restart a running plugin.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a kind that is none, or a bad name.
-	// - NOT_FOUND: there is no such plugin.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the kind or name is invalid.
+	// - NOT_FOUND: the plugin does not exist.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: hard: the entry is there before anything is done.
+	// Durability: durable.
 	//
-	// Audit: `plugin.reset`.
+	// Audit: `plugin.reset`, written before the reset.
 	ResetPlugin(ctx context.Context, in *PluginRequest, opts ...grpc.CallOption) (*PluginStatus, error)
-	// The last lines of a plugin's log and, with follow, those that come. Who reads
-	// too slowly loses lines, and a line says how many.
+	// Streams a plugin's recent log lines and, with follow, new ones. A slow reader loses
+	// lines and is told how many.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a kind that is none, a bad name, or last over 1,000.
-	// - NOT_FOUND: there is no such plugin.
-	// - RESOURCE_EXHAUSTED: as many clients follow this log as may.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the kind or name is invalid, or last exceeds 1,000.
+	// - NOT_FOUND: the plugin does not exist.
+	// - RESOURCE_EXHAUSTED: too many clients follow this log.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	TailPluginLogs(ctx context.Context, in *TailPluginLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PluginLogLine], error)
-	// What this host is and how it is, also while its store is away.
+	// Returns the host's status, even while its store is unavailable.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetHost(ctx context.Context, in *GetHostRequest, opts ...grpc.CallOption) (*HostStatus, error)
-	// Goes on from what a foreign store holds; what it lacks is given up.
+	// Accepts a foreign store's contents as the current state and abandons any missing
+	// data.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no reason, or one of more than 4 KiB or with control
-	//     characters.
-	//   - FAILED_PRECONDITION: there is nothing to adopt: the store is the host's own, or
-	//     holds what the host knows.
-	//   - UNAVAILABLE: reason `store`: it cannot be reached, and nothing was adopted.
+	// Errors:
+	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
+	// - FAILED_PRECONDITION: the store is embedded or is not foreign.
+	// - UNAVAILABLE: reason `store`: the store is unreachable; nothing was adopted.
 	//
-	// Durability: hard; an entry that cannot be written yet is tried again and shown
-	// in the alarms.
+	// Durability: durable.
 	//
-	// Audit: `store.adopt`, the first entry of the new generation.
+	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
+	// written, the host retries and raises an alarm.
 	AdoptStore(ctx context.Context, in *AdoptStoreRequest, opts ...grpc.CallOption) (*HostStatus, error)
-	// Reads every record and every audit chain and says what does not hold.
+	// Verifies every record and audit chain and lists the problems.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreReply, error)
-	// A copy of the embedded store as of its newest hard commit, while everything
-	// goes on. The last chunk has the digest; a backup without it is not whole.
+	// Streams an online backup of the embedded store as of its latest durable commit. The
+	// last chunk carries the digest; without it the backup is incomplete.
 	//
-	// Refuses:
-	// - FAILED_PRECONDITION: the store is on Redis, whose own backups these are.
+	// Errors:
+	// - FAILED_PRECONDITION: the store is Redis; back up Redis instead.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	BackupStore(ctx context.Context, in *BackupStoreRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupChunk], error)
-	// Makes a token that one identity can be asked for with.
+	// Creates a bootstrap token for one identity.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: not exactly one of service and path, or one of a bad form; a time or
-	//     a number of uses beyond what is allowed.
-	//   - FAILED_PRECONDITION: this host issues no identities.
-	//   - RESOURCE_EXHAUSTED: there are as many tokens as there may be.
+	// Errors:
+	//   - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
+	//     uses is out of range.
+	//   - FAILED_PRECONDITION: this host does not issue identities.
+	//   - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `token.create`, without the token.
+	// Audit: `token.create`, without the secret.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenReply, error)
-	// Makes a token worthless. What was issued for it stays valid until it expires.
+	// Revokes a bootstrap token. SVIDs already issued for it remain valid and renewable.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a token_id of a bad form.
-	// - FAILED_PRECONDITION: this host issues no identities.
-	// - NOT_FOUND: there is no such token.
+	// Errors:
+	// - INVALID_ARGUMENT: token_id is malformed.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - NOT_FOUND: the token does not exist.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `token.revoke`.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenReply, error)
-	// Takes the next step of a change of the CA.
+	// Performs one step of a CA rotation.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: an unknown step.
-	//   - FAILED_PRECONDITION: the step does not follow from where the change is, or an SVID of
-	//     the old authority is still valid.
+	// Errors:
+	//   - INVALID_ARGUMENT: the step is unknown.
+	//   - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
+	//     SVID from the old CA is still valid.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `ca.rollover`.
 	RolloverCA(ctx context.Context, in *RolloverCARequest, opts ...grpc.CallOption) (*CAStatus, error)
@@ -306,125 +305,124 @@ func (c *hostAdminClient) RolloverCA(ctx context.Context, in *RolloverCARequest,
 // The host itself: plugins, store, tokens, trust. Roles: admin only. It answers
 // also while the host waits for its store.
 type HostAdminServer interface {
-	// Every plugin that the host knows: state, process, starts and ends.
+	// Lists this host's plugins with their state, process, and start and exit counts.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListPlugins(context.Context, *ListPluginsRequest) (*ListPluginsReply, error)
-	// Replaces a plugin's process by a new one when that has proven to work; no call
-	// is lost. A caller that goes away does not end it.
+	// Starts a new plugin process and switches to it once it passes its startup checks,
+	// without dropping calls. Cancelling the RPC does not cancel the reload.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a kind that is none, or a bad name.
-	//   - NOT_FOUND: there is no such plugin.
-	//   - FAILED_PRECONDITION: reason `plugin`: the new process did not work. The old one,
-	//     if there was one, goes on serving.
-	//   - UNAVAILABLE: this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: the kind or name is invalid.
+	//   - NOT_FOUND: the plugin does not exist.
+	//   - FAILED_PRECONDITION: reason `plugin`: the new process failed. The old one, if any,
+	//     keeps serving.
+	//   - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: hard: the entry is there before anything is done.
+	// Durability: durable.
 	//
-	// Audit: `plugin.reload` twice, by the caller who asks and by the host when the
-	// new process has taken over.
+	// Audit: `plugin.reload`, before the reload starts and again when the new process
+	// takes over.
 	ReloadPlugin(context.Context, *PluginRequest) (*PluginStatus, error)
-	// Brings a plugin back from backoff, quarantine or rejection, and forgets how
-	// often it ended. It does not wait for the start; one that runs goes on.
+	// Clears a plugin's backoff, quarantine or rejection and its crash history. Does not
+	// wait for it to start, or restart a running plugin.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a kind that is none, or a bad name.
-	// - NOT_FOUND: there is no such plugin.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the kind or name is invalid.
+	// - NOT_FOUND: the plugin does not exist.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: hard: the entry is there before anything is done.
+	// Durability: durable.
 	//
-	// Audit: `plugin.reset`.
+	// Audit: `plugin.reset`, written before the reset.
 	ResetPlugin(context.Context, *PluginRequest) (*PluginStatus, error)
-	// The last lines of a plugin's log and, with follow, those that come. Who reads
-	// too slowly loses lines, and a line says how many.
+	// Streams a plugin's recent log lines and, with follow, new ones. A slow reader loses
+	// lines and is told how many.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a kind that is none, a bad name, or last over 1,000.
-	// - NOT_FOUND: there is no such plugin.
-	// - RESOURCE_EXHAUSTED: as many clients follow this log as may.
-	// - UNAVAILABLE: this host stops.
+	// Errors:
+	// - INVALID_ARGUMENT: the kind or name is invalid, or last exceeds 1,000.
+	// - NOT_FOUND: the plugin does not exist.
+	// - RESOURCE_EXHAUSTED: too many clients follow this log.
+	// - UNAVAILABLE: the host is stopping.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	TailPluginLogs(*TailPluginLogsRequest, grpc.ServerStreamingServer[PluginLogLine]) error
-	// What this host is and how it is, also while its store is away.
+	// Returns the host's status, even while its store is unavailable.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetHost(context.Context, *GetHostRequest) (*HostStatus, error)
-	// Goes on from what a foreign store holds; what it lacks is given up.
+	// Accepts a foreign store's contents as the current state and abandons any missing
+	// data.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: no reason, or one of more than 4 KiB or with control
-	//     characters.
-	//   - FAILED_PRECONDITION: there is nothing to adopt: the store is the host's own, or
-	//     holds what the host knows.
-	//   - UNAVAILABLE: reason `store`: it cannot be reached, and nothing was adopted.
+	// Errors:
+	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
+	// - FAILED_PRECONDITION: the store is embedded or is not foreign.
+	// - UNAVAILABLE: reason `store`: the store is unreachable; nothing was adopted.
 	//
-	// Durability: hard; an entry that cannot be written yet is tried again and shown
-	// in the alarms.
+	// Durability: durable.
 	//
-	// Audit: `store.adopt`, the first entry of the new generation.
+	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
+	// written, the host retries and raises an alarm.
 	AdoptStore(context.Context, *AdoptStoreRequest) (*HostStatus, error)
-	// Reads every record and every audit chain and says what does not hold.
+	// Verifies every record and audit chain and lists the problems.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreReply, error)
-	// A copy of the embedded store as of its newest hard commit, while everything
-	// goes on. The last chunk has the digest; a backup without it is not whole.
+	// Streams an online backup of the embedded store as of its latest durable commit. The
+	// last chunk carries the digest; without it the backup is incomplete.
 	//
-	// Refuses:
-	// - FAILED_PRECONDITION: the store is on Redis, whose own backups these are.
+	// Errors:
+	// - FAILED_PRECONDITION: the store is Redis; back up Redis instead.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	BackupStore(*BackupStoreRequest, grpc.ServerStreamingServer[BackupChunk]) error
-	// Makes a token that one identity can be asked for with.
+	// Creates a bootstrap token for one identity.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: not exactly one of service and path, or one of a bad form; a time or
-	//     a number of uses beyond what is allowed.
-	//   - FAILED_PRECONDITION: this host issues no identities.
-	//   - RESOURCE_EXHAUSTED: there are as many tokens as there may be.
+	// Errors:
+	//   - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
+	//     uses is out of range.
+	//   - FAILED_PRECONDITION: this host does not issue identities.
+	//   - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `token.create`, without the token.
+	// Audit: `token.create`, without the secret.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenReply, error)
-	// Makes a token worthless. What was issued for it stays valid until it expires.
+	// Revokes a bootstrap token. SVIDs already issued for it remain valid and renewable.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a token_id of a bad form.
-	// - FAILED_PRECONDITION: this host issues no identities.
-	// - NOT_FOUND: there is no such token.
+	// Errors:
+	// - INVALID_ARGUMENT: token_id is malformed.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - NOT_FOUND: the token does not exist.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `token.revoke`.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenReply, error)
-	// Takes the next step of a change of the CA.
+	// Performs one step of a CA rotation.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: an unknown step.
-	//   - FAILED_PRECONDITION: the step does not follow from where the change is, or an SVID of
-	//     the old authority is still valid.
+	// Errors:
+	//   - INVALID_ARGUMENT: the step is unknown.
+	//   - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
+	//     SVID from the old CA is still valid.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `ca.rollover`.
 	RolloverCA(context.Context, *RolloverCARequest) (*CAStatus, error)

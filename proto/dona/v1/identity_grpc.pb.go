@@ -29,6 +29,22 @@ const (
 // X.509-SVID issuance. On the bootstrap listener a token is required; on the
 // mTLS listener the peer's own SVID stands for it, for the same service only.
 type IdentityClient interface {
+	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
+	// the bootstrap listener it redeems a token and needs no role; the rate limit there is
+	// 20 calls per second per address (burst 200) and 500 in total (burst 2,000).
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
+	//     host does not generate keys; a token is sent to the mTLS listener.
+	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
+	//     identity; a renewal names another identity.
+	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
+	//     identities, or the CA expires too soon.
+	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.issue`.
 	IssueSvid(ctx context.Context, in *IssueSvidRequest, opts ...grpc.CallOption) (*IssueSvidResponse, error)
 }
 
@@ -57,6 +73,22 @@ func (c *identityClient) IssueSvid(ctx context.Context, in *IssueSvidRequest, op
 // X.509-SVID issuance. On the bootstrap listener a token is required; on the
 // mTLS listener the peer's own SVID stands for it, for the same service only.
 type IdentityServer interface {
+	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
+	// the bootstrap listener it redeems a token and needs no role; the rate limit there is
+	// 20 calls per second per address (burst 200) and 500 in total (burst 2,000).
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
+	//     host does not generate keys; a token is sent to the mTLS listener.
+	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
+	//     identity; a renewal names another identity.
+	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
+	//     identities, or the CA expires too soon.
+	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.issue`.
 	IssueSvid(context.Context, *IssueSvidRequest) (*IssueSvidResponse, error)
 	mustEmbedUnimplementedIdentityServer()
 }

@@ -24,7 +24,7 @@ const (
 type Algorithm int32
 
 const (
-	Algorithm_ALGORITHM_UNSPECIFIED       Algorithm = 0 // refused by receivers
+	Algorithm_ALGORITHM_UNSPECIFIED       Algorithm = 0 // rejected by receivers
 	Algorithm_ALGORITHM_ROUND_ROBIN       Algorithm = 1 // smooth weighted
 	Algorithm_ALGORITHM_RANDOM            Algorithm = 2 // weighted, alias table
 	Algorithm_ALGORITHM_LEAST_CONNECTIONS Algorithm = 3 // weighted power of `choices`
@@ -85,7 +85,7 @@ func (Algorithm) EnumDescriptor() ([]byte, []int) {
 type HashPolicy_Source int32
 
 const (
-	HashPolicy_SOURCE_UNSPECIFIED HashPolicy_Source = 0 // refused by receivers
+	HashPolicy_SOURCE_UNSPECIFIED HashPolicy_Source = 0 // rejected by receivers
 	HashPolicy_SOURCE_UNIT        HashPolicy_Source = 1
 	HashPolicy_SOURCE_ATTRIBUTE   HashPolicy_Source = 2
 	HashPolicy_SOURCE_HEADER      HashPolicy_Source = 3
@@ -156,7 +156,7 @@ type Plan struct {
 	// Share per group (a zone, an upstream); a group's share is divided among its
 	// candidates by their weights. Empty = groups do not matter.
 	GroupWeights map[string]uint32 `protobuf:"bytes,5,rep,name=group_weights,json=groupWeights,proto3" json:"group_weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// TIERED: the lowest tier with room is used; a group not named is tier 0.
+	// TIERED: the lowest tier with capacity is used; a group not named is tier 0.
 	GroupTiers     map[string]uint32 `protobuf:"bytes,6,rep,name=group_tiers,json=groupTiers,proto3" json:"group_tiers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Hash           *HashPolicy       `protobuf:"bytes,7,opt,name=hash,proto3" json:"hash,omitempty"`                                              // CONSISTENT_HASH
 	Choices        uint32            `protobuf:"varint,8,opt,name=choices,proto3" json:"choices,omitempty"`                                       // LEAST_CONNECTIONS, PEAK_EWMA: candidates compared; 0 = 2

@@ -3,6 +3,7 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -238,7 +239,10 @@ func Line(r Rollout) string {
 	st := r.Status
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s", Clean(st.GetService()), Brief(r, true))
-	if st.GetReason() != "" && !explained(st) {
+	repeated := slices.ContainsFunc(st.GetAnalysis(), func(a *donav1.AnalysisResult) bool {
+		return strings.HasPrefix(a.GetName()+": "+a.GetDetail(), st.GetReason())
+	})
+	if st.GetReason() != "" && !explained(st) && !repeated {
 		fmt.Fprintf(&b, "; %s", Clean(st.GetReason()))
 	}
 	if notice := attention(st); notice != "" {
