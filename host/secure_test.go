@@ -340,7 +340,7 @@ func rotates(t *testing.T, r *running, ttl time.Duration) {
 	seen := map[string]bool{}
 	until(t, "three SVIDs", func() bool {
 		asked := time.Now()
-		conn, err := tls.Dial("tcp", r.grpc, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // it only looks
+		conn, err := dialUnverified(r)
 		if err != nil {
 			t.Logf("no look: %v", err)
 			return false
@@ -360,6 +360,11 @@ func rotates(t *testing.T, r *running, ttl time.Duration) {
 	}
 }
 
+// dialUnverified completes a TLS handshake, which blocks until the host has an identity.
+func dialUnverified(r *running) (*tls.Conn, error) {
+	return tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", r.grpc, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+}
+
 // TestSecuredWithAReplicaDown: a host that issues its own SVID starts and renews it also
 // while hard writes are refused.
 func TestSecuredWithAReplicaDown(t *testing.T) {
@@ -371,6 +376,9 @@ func TestSecuredWithAReplicaDown(t *testing.T) {
 	flags := map[string]string{"dev": "false", "trust-domain": domain, "store": "redis://" + master.Addr, "redis-replicas": "1",
 		"data-dir": filepath.Join(t.TempDir(), "data"), "identity-ttl": ttl.String(), "identity-min-ttl": "1s", "http-ops-listen": "127.0.0.1:0"}
 	first := start(t, flags)
+	conn, err := dialUnverified(first) // the CA must exist before the replica goes down
+	check(t, err)
+	_ = conn.Close()
 	check(t, first.stop())
 	confirmed(t, master)
 	replica.Kill()

@@ -356,19 +356,9 @@ func TestMassBreak(t *testing.T) {
 	stable, broken := p.dial(), p.dial()
 	fleets := fleet(ctx, donav1.NewControlPlaneClient(stable), "v1", 70)
 	defer func() { cancel(); fleets.Wait() }()
-	client := donav1.NewControlPlaneClient(broken)
-	for i := range 30 {
-		s, err := client.RegisterEndpoint(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Send(&donav1.EndpointHeartbeat{Service: "web", EndpointId: fmt.Sprint("b", i), Address: "10.0.1.1:80", Variant: "v1"}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := s.Header(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	doomed := fleet(ctx, donav1.NewControlPlaneClient(broken), "v2", 30)
+	defer func() { cancel(); doomed.Wait() }()
+	until(t, "all registrations", func() bool { return fleets.up.Load()+doomed.up.Load() == 100 })
 	endpoints := func() int {
 		s, err := donav1.NewControlPlaneClient(stable).GetStatus(ctx, &donav1.GetStatusRequest{Service: "web"})
 		if err != nil {
