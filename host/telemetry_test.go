@@ -111,7 +111,7 @@ func TestTelemetry(t *testing.T) {
 		t.Setenv("OTEL_METRIC_EXPORT_INTERVAL", "50")
 		r := start(t, nil)
 		use(t, r)
-		if !strings.Contains(r.log.String(), "was not exported") {
+		if !strings.Contains(r.log.String(), "telemetry export failed") {
 			t.Error("the log does not say that nothing was exported")
 		}
 	})

@@ -101,7 +101,7 @@ func TestPluginDirectoryIsRefused(t *testing.T) {
 	p := newProcess(t)
 	p.env = []string{"DONA_PLUGIN_DIR=/nonexistent/plugins"}
 	code, stderr := p.refuse()
-	if code != exitConfig || !strings.Contains(stderr, "DONA_PLUGIN_DIR: plugins.dir: is \"/nonexistent/plugins\": no such file or directory") {
+	if code != exitConfig || !strings.Contains(stderr, "DONA_PLUGIN_DIR: plugins.dir: cannot use \"/nonexistent/plugins\": no such file or directory") {
 		t.Errorf("exit code %d: %s", code, stderr)
 	}
 	if _, err := os.Stat(p.dir); !os.IsNotExist(err) {

@@ -96,14 +96,14 @@ func TestStreamDuration(t *testing.T) {
 		for err == nil {
 			_, err = s.Recv()
 		}
-		refused(t, "a stream of snapshots", err, codes.Unavailable, "has lasted 300ms")
+		refused(t, "a stream of snapshots", err, codes.Unavailable, "maximum age of 300ms")
 		if took := time.Since(began); took < lasts {
 			t.Errorf("the stream lasted %v", took)
 		}
 	}
 	out, err := f.workers.ReportOutcomes(ctx(t)) // that sends nothing
 	fatal(t, err)
-	refused(t, "a stream of outcomes", out.RecvMsg(&controlplanev1.ReportOutcomesResponse{}), codes.Unavailable, "has lasted 300ms")
+	refused(t, "a stream of outcomes", out.RecvMsg(&controlplanev1.ReportOutcomesResponse{}), codes.Unavailable, "maximum age of 300ms")
 	f.checked(1)
 	_, err = f.checker().RegisterChecker(ctx(t), checkerOf(nil))
 	fatal(t, err)
@@ -111,7 +111,7 @@ func TestStreamDuration(t *testing.T) {
 	for err == nil {
 		_, err = tasks.Recv()
 	}
-	refused(t, "a stream of tasks", err, codes.Unavailable, "has lasted 300ms")
+	refused(t, "a stream of tasks", err, codes.Unavailable, "maximum age of 300ms")
 	// Others are not bounded by it.
 	status, err := f.client.WatchStatus(ctx(t), &donav1.GetStatusRequest{Service: "web"})
 	fatal(t, err)

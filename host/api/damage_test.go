@@ -71,7 +71,7 @@ func TestDamagedRecords(t *testing.T) {
 		t.Errorf("the status is %v", s)
 	}
 	for i, d := range s.Deployments {
-		if damaged := d.State == donav1.Deployment_STATE_UNSPECIFIED && strings.Contains(d.Reason, "damaged"); d.Id != deployments[i].Id || damaged != (i == 1) {
+		if damaged := d.State == donav1.Deployment_STATE_UNSPECIFIED && strings.Contains(d.Reason, "corrupt"); d.Id != deployments[i].Id || damaged != (i == 1) {
 			t.Errorf("deployment %d is %v, was %v", i, d, deployments[i])
 		}
 	}

@@ -181,7 +181,7 @@ func TestEntries(t *testing.T) {
 	wrote("CreateRelease", err, "release.create artifact_id=web:1 id=web/1 number=1 variant=v2")
 	_, err = e.client.StartDeployment(c, &donav1.StartDeploymentRequest{ReleaseId: "web/1", Strategy: donav1.StartDeploymentRequest_STRATEGY_RECREATE})
 	wrote("StartDeployment", err,
-		"deployment.start id=ID reason=waits: no eligible endpoint of v2; until then all traffic stays with v1 release_id=web/1 state=WAITING strategy=RECREATE")
+		"deployment.start id=ID reason=waiting: no eligible endpoint of v2; until then all traffic stays with v1 release_id=web/1 state=WAITING strategy=RECREATE")
 
 	wrote("StartRollout", e.start(start(func(r *donav1.StartRolloutRequest) {
 		r.Analysis = []*donav1.AnalysisQuery{{Name: "p99", PrometheusUrl: "http://127.0.0.1:9090", Query: "up", MaxValue: 1}}

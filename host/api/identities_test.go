@@ -677,7 +677,7 @@ func TestPublishedEnvironment(t *testing.T) {
 			t.Errorf("after %q %s as %s: %v, want %s", tc.published, tc.path, tc.name, err, tc.want)
 		}
 	}
-	if err := register("/prod/worker/w1", "w1"); !strings.Contains(fmt.Sprint(err), "of environment prod, and this host serves stage") {
+	if err := register("/prod/worker/w1", "w1"); !strings.Contains(fmt.Sprint(err), "to environment prod, but this host serves stage") {
 		t.Errorf("the refusal says %v", err)
 	}
 	for path, want := range map[string]codes.Code{"/prod/checker/c1": codes.PermissionDenied, "/stage/checker/c1": codes.OK} {

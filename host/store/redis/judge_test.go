@@ -48,7 +48,7 @@ func TestJudge(t *testing.T) {
 		{"brought back, a new host", seen{}, with(func(f *found) { f.Missed = known }), "run1", join, ""},
 		{"adopted since it was noted, a new host", seen{}, with(func(f *found) { f.Generation, f.ID, f.Revision, f.Missed = 3, "g3", 101, known }), "run1", join, ""},
 		{"noted by a host that knows more, which is that one's affair", known, with(func(f *found) { f.Missed = seen{Generation: 9, ID: "x"} }), "run1", join, ""},
-		{"half a record", known, with(func(f *found) { f.ID = "" }), "run1", foreign, "damaged"},
+		{"half a record", known, with(func(f *found) { f.ID = "" }), "run1", foreign, "corrupt"},
 	} {
 		v, text, err := judge(tt.seen, tt.f, tt.run)
 		if v != tt.want || err != nil || !strings.Contains(text, tt.text) || (text == "") != (tt.want != foreign) {

@@ -70,7 +70,7 @@ func TestProven(t *testing.T) {
 		"verification failed":            func(f *attested) { f.err = errors.New("no") },
 		"is empty":                       func(f *attested) { f.entries = 0 },
 		"no entry of kind rollout.start": func(f *attested) { delete(f.told, "rollout.start") },
-		"of a rollout.rollback":          func(f *attested) { delete(f.told, "rollout.rollback") },
+		"of kind rollout.rollback":          func(f *attested) { delete(f.told, "rollout.rollback") },
 		"missed a changed byte":          func(f *attested) { f.foundErr = nil },
 		"reported entry 21":              func(f *attested) { f.found = 21 },
 	} {
@@ -121,7 +121,7 @@ func TestRolledBack(t *testing.T) {
 	want(t, rolledBack([]sighting{end}, &donav1.StatusReply{}, &good), false, "not quarantined")
 	late := good
 	late.rolledBack = origin.Add(time.Second)
-	want(t, rolledBack([]sighting{end}, reply, &late), false, "after it")
+	want(t, rolledBack([]sighting{end}, reply, &late), false, "after the rollback")
 	none := good
 	none.sinceRollback = 600
 	want(t, rolledBack([]sighting{end}, reply, &none), false, "requests since the rollback: 0")
@@ -132,7 +132,7 @@ func TestFailedRequestsAreCounted(t *testing.T) {
 	want(t, s.requests()[0], false, "failed requests: 0 of 0")
 	s.traffic.count("v1", true, origin, time.Millisecond)
 	s.traffic.count("v3", false, origin, time.Millisecond)
-	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; the bad variant's 1 5xx")
+	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; excluding 1 5xx")
 	s.traffic.count("v2", false, origin, time.Millisecond)
 	want(t, s.requests()[1], false, "good variants returned 5xx for 1")
 	s.traffic.fail("v1-a: connection refused")
