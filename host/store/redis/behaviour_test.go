@@ -472,7 +472,7 @@ func TestReasons(t *testing.T) {
 		server.Do("SET", tag+"l:t", "x")
 		server.Do("HSET", tag+"heads", "t", "3")
 		_, err := get(s, "k")
-		expect(t, err, store.ErrForeign, "another type")
+		expect(t, err, store.ErrForeign, "wrong type")
 		for name, fn := range map[string]func(tx store.Tx) error{
 			"record": func(tx store.Tx) error { _, err := tx.Get("k"); return errors.Join(err, tx.Put("k", nil)) },
 			"index":  func(tx store.Tx) error { return errors.Join(tx.Put("other", nil), tx.IndexPut("i", "m", 1)) },
@@ -485,7 +485,7 @@ func TestReasons(t *testing.T) {
 						return err
 					}
 					return nil
-				}), store.ErrForeign, "another type")
+				}), store.ErrForeign, "wrong type")
 			})
 		}
 		must(t, s.View(ctx, func(tx store.ReadTx) error {

@@ -148,7 +148,7 @@ func TestChangedKeys(t *testing.T) {
 	}{
 		{"the heads are gone", "entries beyond its head", func(p string) { server.Do("DEL", p+"heads") }},
 		{"an entry above the head", "l:audit", func(p string) { server.Do("XADD", p+"l:audit", "7-0", "p", "x") }},
-		{"a log of another type", "another type", func(p string) { server.Do("DEL", p+"l:audit"); server.Do("SET", p+"l:audit", "x") }},
+		{"a log of another type", "wrong type", func(p string) { server.Do("DEL", p+"l:audit"); server.Do("SET", p+"l:audit", "x") }},
 		{"a record of another type", "r:k is no string", func(p string) { server.Do("DEL", p+"r:k"); server.Do("LPUSH", p+"r:k", "x") }},
 		{"a record without a version", `at the record key "k"`, func(p string) { server.Do("SET", p+"r:k", "abc") }},
 	} {

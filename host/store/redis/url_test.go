@@ -17,7 +17,7 @@ func TestParseURL(t *testing.T) {
 		{"redis://h:7/3", "redis://h:7/3"},
 		{"rediss://me@h:7", "rediss://me@h:7/0"},
 		{"redis://me@[::1]:7", "redis://me@[::1]:7/0"},
-		{"redis://m%40e@h", "!is not a name"},
+		{"redis://m%40e@h", "!user must be 1 to 128"},
 		{"redis+sentinel://a,b:9,[::1]/main", "redis+sentinel://a:26379,b:9,[::1]:26379/main/0"},
 		{"rediss+sentinel://me@a:1/main/2", "rediss+sentinel://me@a:1/main/2"},
 		{"redis+cluster://a,b:9", "redis+cluster://a:6379,b:9"},
@@ -31,18 +31,18 @@ func TestParseURL(t *testing.T) {
 		{"redis://", "!address \"\" has no host name"},
 		{"redis://h:0", "!a port between 1 and 65535"},
 		{"redis://h:70000", "!a port between 1 and 65535"},
-		{"redis://h:x", "!no port"},
+		{"redis://h:x", "!must have a port"},
 		{"redis://a,b", "!has 2 addresses"},
 		{"redis://a:1:2", "!is not host:port"},
 		{"redis://h/x", "!database \"x\""},
 		{"redis://h/-1", "!database \"-1\""},
-		{"redis+cluster://h/1", "!a Cluster has only 0"},
+		{"redis+cluster://h/1", "!a Cluster supports only database 0"},
 		{"redis+sentinel://h", "!master \"\""},
 		{"redis+sentinel://h/a b", "!master \"a b\""},
 		{"redis://h?password=geheim", "!must not have a query"},
 		{"redis://me:geheim@h", "!store.redis.password_file"},
 		{"redis://:geheim@h", "!store.redis.password_file"},
-		{"redis://@h", "!user is not a name"},
+		{"redis://@h", "!user must be 1 to 128"},
 	} {
 		target, err := redis.ParseURL(tt.url)
 		switch want, bad := strings.CutPrefix(tt.want, "!"); {
@@ -98,7 +98,7 @@ func TestBadSettings(t *testing.T) {
 		"a large file":      {"redis://h", func(o *redis.Options) { o.Target.PasswordFile = file("large", strings.Repeat("x", 5000), 0o600) }, "must be a regular file containing a password"},
 		"CA without TLS":    {"redis://h", func(o *redis.Options) { o.Target.CAFile = "x" }, "rediss://"},
 		"no such CA":        {"rediss://h", func(o *redis.Options) { o.Target.CAFile = filepath.Join(dir, "none") }, "store.redis.ca_file"},
-		"no CA in it":       {"rediss://h", func(o *redis.Options) { o.Target.CAFile = file("ca", "x", 0o600) }, "no certificate"},
+		"no CA in it":       {"rediss://h", func(o *redis.Options) { o.Target.CAFile = file("ca", "x", 0o600) }, "no PEM certificate"},
 		"no Sentinels":      {"redis://h", func(o *redis.Options) { o.Target.SentinelPasswordFile = "x" }, "not a Sentinel URL"},
 	} {
 		target, err := redis.ParseURL(tt.url)
@@ -127,11 +127,11 @@ func TestMemoryFile(t *testing.T) {
 		mode os.FileMode
 		want string
 	}{
-		"cut off":       {`{"format":1,"clu`, 0o600, "does not parse"},
-		"another key":   {`{"format":1,"cluster":"default","seen":{"generation":1,"id":"a"},"x":1}`, 0o600, "does not parse"},
+		"cut off":       {`{"format":1,"clu`, 0o600, "cannot parse"},
+		"another key":   {`{"format":1,"cluster":"default","seen":{"generation":1,"id":"a"},"x":1}`, 0o600, "cannot parse"},
 		"newer":         {`{"format":2,"cluster":"default","seen":{"generation":1,"id":"a"}}`, 0o600, "format 2, but this version supports up to 1"},
-		"of another":    {`{"format":1,"cluster":"x","seen":{"generation":1,"id":"a"}}`, 0o600, "does not say"},
-		"nothing in it": {`{}`, 0o600, "does not say"},
+		"of another":    {`{"format":1,"cluster":"x","seen":{"generation":1,"id":"a"}}`, 0o600, "no valid checkpoint"},
+		"nothing in it": {`{}`, 0o600, "no valid checkpoint"},
 		"loose":         {`{"format":1,"cluster":"default","seen":{"generation":1,"id":"a"}}`, 0o644, "chmod 600"},
 	} {
 		dir := filepath.Join(t.TempDir(), "data")

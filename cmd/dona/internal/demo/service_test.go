@@ -46,9 +46,9 @@ func TestServeSaysHowItStands(t *testing.T) {
 		name   string
 		refuse error
 		says   string // a pattern
-		fails  string // a part of the error; empty = it serves until its input ends
+		fails  string // a part of the error; empty = it serves until stdin is closed
 	}{
-		{"accepted", nil, `^serves v1 of checkout until its input ends \(Ctrl-D\): v1-a at 127\.0\.0\.1:\d+, v1-b at 127\.0\.0\.1:\d+$`, ""},
+		{"accepted", nil, `^serving v1 of checkout until stdin is closed \(Ctrl-D\): v1-a at 127\.0\.0\.1:\d+, v1-b at 127\.0\.0\.1:\d+$`, ""},
 		{"not allowed", status.Error(codes.PermissionDenied, "checkout is not yours"), `^v1 of checkout is not registered yet; retrying: .*checkout is not yours`, ""},
 		{"wrong in itself", status.Error(codes.InvalidArgument, "region: is too far away"), "", "region: is too far away"},
 	} {
