@@ -70,7 +70,7 @@ func TestProven(t *testing.T) {
 		"verification failed":            func(f *attested) { f.err = errors.New("no") },
 		"is empty":                       func(f *attested) { f.entries = 0 },
 		"no entry of kind rollout.start": func(f *attested) { delete(f.told, "rollout.start") },
-		"of kind rollout.rollback":          func(f *attested) { delete(f.told, "rollout.rollback") },
+		"of kind rollout.rollback":       func(f *attested) { delete(f.told, "rollout.rollback") },
 		"missed a changed byte":          func(f *attested) { f.foundErr = nil },
 		"reported entry 21":              func(f *attested) { f.found = 21 },
 	} {
