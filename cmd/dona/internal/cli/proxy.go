@@ -91,7 +91,7 @@ func (a *app) runProxy(ctx context.Context, f *proxyFlags) error {
 	if err != nil {
 		return usage("%v", err)
 	}
-	if a.getenv("GOGC") == "" {
+	if a.getenv("GOGC") == "" && a.getenv("GOMEMLIMIT") == "" {
 		proxy.TuneGC(ctx)
 	}
 	startup, cancel := context.WithTimeout(ctx, min(a.timeout, proxyStartupWait))
