@@ -47,7 +47,12 @@ func (p *Pool) extract(ctx context.Context, actor string, req *controlplanev1.Ex
 	}
 	digest := sha256.Sum256(text)
 	x := &extraction{Pool: p, actor: actor, req: req, key: key[:], digest: digest[:], id: drawn()}
-	err = p.o.Store.Update(ctx, store.Hard, x.run)
+	err = p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
+		if err := x.run(tx); err != nil {
+			return err
+		}
+		return x.releaseReservation(tx)
+	})
 	if x.short > 0 && (err == nil || refusal.Is(err, refusal.Exhausted)) {
 		p.report("drain proxies for extraction", p.o.Store.Update(ctx, store.Soft, x.takeMore))
 		p.wake()

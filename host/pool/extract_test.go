@@ -195,4 +195,7 @@ func TestShortfall(t *testing.T) {
 	if len(got.Proxies) != 2 {
 		t.Errorf("extracted are %v", got)
 	}
+	w.add("dc", 4) // one more, which is not held back for the finished extraction
+	w.allocate()
+	x.until("with the remaining and the new proxy", func(s *controlplanev1.WorkerSnapshot) bool { return len(s.Proxies) >= 2 })
 }

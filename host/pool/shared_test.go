@@ -136,6 +136,9 @@ var sharedServer *redistest.Server
 
 // TestOverRedis runs the tests of single hosts on Redis, whose clock is set by hand.
 func TestOverRedis(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	sharedServer = redistest.Start(t, redistest.Safe...)
 	defer func() { sharedServer = nil }()
 	for name, test := range map[string]func(*testing.T){

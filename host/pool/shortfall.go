@@ -30,7 +30,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 		Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
 	}
 	wants := slices.DeleteFunc(have.Wants, func(o *statev1.Want) bool {
-		same := o.Protocol == next.Protocol && o.MinRemainingMs == next.MinRemainingMs && slices.Equal(o.Upstreams, next.Upstreams)
+		same := x.matches(o)
 		if same && now.UnixMilli() < o.UntilMs {
 			next.Count = max(next.Count, o.Count)
 		}
@@ -38,6 +38,31 @@ func (x *extraction) takeMore(tx store.Tx) error {
 	})
 	wants = append(wants, next) // the newest comes last
 	return store.Save(tx, key, &statev1.Shortfall{Wants: wants[max(len(wants)-maxWants, 0):]})
+}
+
+// matches reports whether a reservation is for the same kind of proxy.
+func (x *extraction) matches(w *statev1.Want) bool {
+	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() && slices.Equal(w.Upstreams, x.searched)
+}
+
+// releaseReservation subtracts the extracted proxies from the reservation of an
+// earlier attempt, so that no more are taken from the gateways for it.
+func (x *extraction) releaseReservation(tx store.Tx) error {
+	if x.replayed || len(x.searched) == 0 {
+		return nil
+	}
+	key, have := shortfallKey(x.searched[0]), new(statev1.Shortfall)
+	err := loadSoft(tx, key, have)
+	i := slices.IndexFunc(have.Wants, x.matches)
+	if err != nil || i < 0 {
+		return err
+	}
+	if extracted := x.req.Count - uint32(x.short); extracted < have.Wants[i].Count {
+		have.Wants[i].Count -= extracted
+	} else {
+		have.Wants = slices.Delete(have.Wants, i, i+1)
+	}
+	return store.Save(tx, key, have)
 }
 
 // want is what extractions of one kind lack, while it is being looked for.

@@ -24,6 +24,9 @@ func report(n int) (counters []*controlplanev1.RuntimeCounter) {
 
 // TestCounters packs counters and reads them again, whatever their ids look like.
 func TestCounters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	strange := []string{"dc-1", strings.Repeat("A", 32), strings.Repeat("0", 31) + "g", strings.Repeat("0", 31) + "/", strings.Repeat("0", 33), strings.Repeat("ö", 16)}
 	mixed := report(9)
 	for i, id := range strange {

@@ -301,6 +301,9 @@ func (s *Supplier) take(ctx context.Context, upstream string, list *source.List)
 	s.mu.Lock()
 	delete(s.wrong, upstream)
 	s.mu.Unlock()
+	if n := len(list.Rejected); n > 0 {
+		s.log.Warn("skipped invalid lines in a proxy list", "upstream", upstream, "lines", n+list.Dropped, "first", fmt.Sprint(list.Rejected[:min(n, 10)]))
+	}
 	listed, found := s.entries(u, list.Entries)
 	done := s.settle(ctx, found)
 	if done {
