@@ -40,12 +40,12 @@ func (s State) builtinChecks(e Evidence, now time.Time) []Check {
 	if c := s.unansweredCheck(e, now); c.Verdict != Pass {
 		checks = append(checks, c)
 	}
-	return append(checks, s.errorCheck(e))
+	return append(checks, s.errorCheck(e, now))
 }
 
 // errorCheck applies the error limit to the step, to late calls and to the recent
 // windows.
-func (s State) errorCheck(e Evidence) Check {
+func (s State) errorCheck(e Evidence, now time.Time) Check {
 	g, t, limit := s.Plan.Gate, e.Traffic, s.Plan.errorLimit()
 	c := g.Judge(e.Counts)
 	if withLate := g.Judge(e.counts()); c.Verdict != Breach && withLate.Verdict == Breach {
@@ -60,6 +60,10 @@ func (s State) errorCheck(e Evidence) Check {
 	}
 	if c.Verdict == Pass {
 		c = checkRecent(c, t, failures, limit, "failed")
+		// Until the step outgrows the window, the sequential test has the same calls.
+		if c.Verdict == Breach && g.CountsOnly && now.Sub(s.StepStarted) <= 10*time.Second {
+			c.Verdict = Missing
+		}
 	}
 	if c.Verdict != Pass && s.Plan.compares() {
 		c = s.againstStable(c, e, failures, limit, "failed")

@@ -22,6 +22,7 @@ func split(s State) []*donav1.VariantWeight {
 		{Variant: s.Plan.Canary, BasisPoints: share}, {Variant: s.Plan.Stable, BasisPoints: fullShare - share},
 	}, 1)
 	weights[0].Standby = share == 0 && s.Phase.Live()
+	weights[0].UnderAnalysis = s.Phase.Live() && s.deferred == 0
 	weights[1].Standby = share == fullShare
 	if s.Plan.spec.GetReshuffle() {
 		weights[0].Salt = s.ID

@@ -13,7 +13,8 @@ import (
 
 // OutlierConfig configures passive outlier ejection. An ejected endpoint is used
 // only if no other endpoint of its variant can serve the request, so ejection never
-// moves traffic between variants. Zero fields have their defaults.
+// moves traffic between variants. The endpoints of a canary are not ejected during its
+// rollout. Zero fields have their defaults.
 type OutlierConfig struct {
 	Disabled            bool
 	ConsecutiveFailures int           // that eject an endpoint; default 5
@@ -63,7 +64,7 @@ type ejection struct {
 // noteFailure counts a failed call and ejects the endpoint at the threshold.
 func (s *Service) noteFailure(p *decide.Program, index int32) {
 	config, load, o := &s.client.opts.outliers, p.Load(index), &s.outliers
-	if config.Disabled || load.AddFailure() < int64(config.ConsecutiveFailures) || load.Ejected() {
+	if config.Disabled || p.UnderAnalysis(index) || load.AddFailure() < int64(config.ConsecutiveFailures) || load.Ejected() {
 		return
 	}
 	endpoint, size := p.Endpoint(index), p.VariantSize(index)
@@ -110,7 +111,7 @@ func (o *outliers) publish() {
 	o.ids.Store(&ids)
 }
 
-// retain forgets the endpoints that are not in p.
+// retain forgets the endpoints that are not in p, and restores those of a canary.
 func (o *outliers) retain(p *decide.Program) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -119,7 +120,9 @@ func (o *outliers) retain(p *decide.Program) {
 	}
 	kept := map[*plan.Load]*ejection{}
 	for i := range int32(p.Endpoints()) {
-		if e := o.history[p.Load(i)]; e != nil {
+		if e := o.history[p.Load(i)]; e != nil && p.UnderAnalysis(i) {
+			p.Load(i).SetEjected(false)
+		} else if e != nil {
 			kept[p.Load(i)] = e
 		}
 	}

@@ -28,10 +28,10 @@ const (
 type OnUnavailable int32
 
 const (
-	OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED OnUnavailable = 0 // refused by receivers
+	OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED OnUnavailable = 0 // rejected by receivers
 	OnUnavailable_ON_UNAVAILABLE_FAIL        OnUnavailable = 1 // 503 with Retry-After
 	OnUnavailable_ON_UNAVAILABLE_WAIT        OnUnavailable = 2 // bounded local wait, then FAIL
-	OnUnavailable_ON_UNAVAILABLE_DIRECT      OnUnavailable = 3 // still under the target policy
+	OnUnavailable_ON_UNAVAILABLE_DIRECT      OnUnavailable = 3 // the target policy still applies
 )
 
 // Enum value maps for OnUnavailable.
@@ -80,7 +80,7 @@ func (OnUnavailable) EnumDescriptor() ([]byte, []int) {
 type Resolve int32
 
 const (
-	Resolve_RESOLVE_UNSPECIFIED Resolve = 0 // read as REMOTE
+	Resolve_RESOLVE_UNSPECIFIED Resolve = 0 // treated as REMOTE
 	Resolve_RESOLVE_REMOTE      Resolve = 1 // the upstream proxy resolves the name
 	Resolve_RESOLVE_PINNED      Resolve = 2 // the gateway resolves, checks and sends the address
 )
@@ -131,7 +131,7 @@ type Health int32
 const (
 	Health_HEALTH_UNSPECIFIED Health = 0 // not yet checked: not used for traffic
 	Health_HEALTH_AVAILABLE   Health = 1
-	Health_HEALTH_SUSPECT     Health = 2 // used only when nothing is AVAILABLE
+	Health_HEALTH_SUSPECT     Health = 2 // used only when no proxy is AVAILABLE
 	Health_HEALTH_UNHEALTHY   Health = 3
 )
 
@@ -257,7 +257,7 @@ func (ErrorClass) EnumDescriptor() ([]byte, []int) {
 type CheckLevel int32
 
 const (
-	CheckLevel_CHECK_LEVEL_UNSPECIFIED CheckLevel = 0 // refused
+	CheckLevel_CHECK_LEVEL_UNSPECIFIED CheckLevel = 0 // rejected
 	CheckLevel_CHECK_LEVEL_BASIC       CheckLevel = 1
 	CheckLevel_CHECK_LEVEL_EGRESS      CheckLevel = 2
 	CheckLevel_CHECK_LEVEL_TARGET      CheckLevel = 3
@@ -310,8 +310,8 @@ type Stickiness_Mode int32
 
 const (
 	Stickiness_MODE_UNSPECIFIED Stickiness_Mode = 0 // none
-	Stickiness_MODE_FAILOVER    Stickiness_Mode = 1 // another proxy when the remembered one is gone
-	Stickiness_MODE_STRICT      Stickiness_Mode = 2 // 502 instead
+	Stickiness_MODE_FAILOVER    Stickiness_Mode = 1 // use another proxy if the sticky proxy is gone
+	Stickiness_MODE_STRICT      Stickiness_Mode = 2 // return 502 if the sticky proxy is gone
 )
 
 // Enum value maps for Stickiness_Mode.
@@ -358,7 +358,7 @@ func (Stickiness_Mode) EnumDescriptor() ([]byte, []int) {
 type Proxy_Protocol int32
 
 const (
-	Proxy_PROTOCOL_UNSPECIFIED Proxy_Protocol = 0 // refused by receivers
+	Proxy_PROTOCOL_UNSPECIFIED Proxy_Protocol = 0 // rejected by receivers
 	Proxy_PROTOCOL_HTTP        Proxy_Protocol = 1
 	Proxy_PROTOCOL_HTTPS       Proxy_Protocol = 2
 	Proxy_PROTOCOL_SOCKS5      Proxy_Protocol = 3
@@ -410,7 +410,7 @@ func (Proxy_Protocol) EnumDescriptor() ([]byte, []int) {
 type Outcome_Stage int32
 
 const (
-	Outcome_STAGE_UNSPECIFIED      Outcome_Stage = 0 // refused
+	Outcome_STAGE_UNSPECIFIED      Outcome_Stage = 0 // rejected
 	Outcome_STAGE_DIAL             Outcome_Stage = 1
 	Outcome_STAGE_PROXY_HANDSHAKE  Outcome_Stage = 2
 	Outcome_STAGE_RESPONSE_HEADERS Outcome_Stage = 3
@@ -465,10 +465,10 @@ func (Outcome_Stage) EnumDescriptor() ([]byte, []int) {
 type HealthObservation_Result int32
 
 const (
-	HealthObservation_RESULT_UNSPECIFIED  HealthObservation_Result = 0 // refused
+	HealthObservation_RESULT_UNSPECIFIED  HealthObservation_Result = 0 // rejected
 	HealthObservation_RESULT_SUCCESS      HealthObservation_Result = 1
 	HealthObservation_RESULT_FAILURE      HealthObservation_Result = 2
-	HealthObservation_RESULT_INCONCLUSIVE HealthObservation_Result = 3 // the prober's own fault: changes no health
+	HealthObservation_RESULT_INCONCLUSIVE HealthObservation_Result = 3 // the probe itself failed; does not affect health
 )
 
 // Enum value maps for HealthObservation_Result.
@@ -634,7 +634,7 @@ type RegisterWorkerRequest struct {
 	state                    protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId                string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	WorkerId                 string                 `protobuf:"bytes,2,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`       // logical node
-	InstanceId               string                 `protobuf:"bytes,3,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // one process life
+	InstanceId               string                 `protobuf:"bytes,3,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // unique per process start
 	Zone                     string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
 	MaxConnections           uint32                 `protobuf:"varint,6,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
@@ -732,7 +732,7 @@ type RegisterWorkerResponse struct {
 	MaxRuntimeCounters uint32                 `protobuf:"varint,6,opt,name=max_runtime_counters,json=maxRuntimeCounters,proto3" json:"max_runtime_counters,omitempty"`
 	MaxOutcomeBatch    uint32                 `protobuf:"varint,7,opt,name=max_outcome_batch,json=maxOutcomeBatch,proto3" json:"max_outcome_batch,omitempty"` // min(512, max_runtime_counters)
 	ProtocolVersion    uint32                 `protobuf:"varint,8,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
-	// How long after max_stale_age a worker may have things running; absent = 10 s.
+	// How long a worker may keep requests in flight after max_stale_age; absent = 10 s.
 	SafetyMargin  *durationpb.Duration `protobuf:"bytes,9,opt,name=safety_margin,json=safetyMargin,proto3" json:"safety_margin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1007,7 +1007,7 @@ type WorkerSnapshot struct {
 	Proxies        []*Proxy               `protobuf:"bytes,6,rep,name=proxies,proto3" json:"proxies,omitempty"`         // owned by this worker only
 	Credentials    []*Credential          `protobuf:"bytes,7,rep,name=credentials,proto3" json:"credentials,omitempty"` // one per (secret_ref, credential_version)
 	Checksum       []byte                 `protobuf:"bytes,8,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	ClusterId      string                 `protobuf:"bytes,9,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // refused by a worker of another cluster
+	ClusterId      string                 `protobuf:"bytes,9,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // a worker in a different cluster rejects the snapshot
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1105,9 +1105,9 @@ func (x *WorkerSnapshot) GetClusterId() string {
 	return ""
 }
 
-// Applies only to base_version, and only if the result has this checksum;
-// otherwise it is dropped and a full snapshot is asked for (a new
-// WatchSnapshots with last_version 0).
+// A delta applies only to base_version, and only if the result matches checksum.
+// Otherwise the worker discards it and requests a full snapshot by calling
+// WatchSnapshots with last_version 0.
 type SnapshotDelta struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	BaseVersion        uint64                 `protobuf:"varint,1,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
@@ -1650,7 +1650,7 @@ type Proxy struct {
 	UsableUntil       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=usable_until,json=usableUntil,proto3" json:"usable_until,omitempty"` // expires_at - allocationSafetyMargin
 	AssignmentEpoch   uint64                 `protobuf:"varint,11,opt,name=assignment_epoch,json=assignmentEpoch,proto3" json:"assignment_epoch,omitempty"`
 	Health            Health                 `protobuf:"varint,12,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"`
-	DeniedRoutings    []string               `protobuf:"bytes,13,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"` // TARGET checks failed for these
+	DeniedRoutings    []string               `protobuf:"bytes,13,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"` // routings whose TARGET checks failed
 	Labels            map[string]string      `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1836,7 +1836,8 @@ func (x *CredentialRef) GetCredentialVersion() uint32 {
 	return 0
 }
 
-// Held in memory only, by host and gateway; never stored, logged or measured.
+// Hosts and gateways keep credentials in memory only, and never write them to storage,
+// logs or metrics.
 type Credential struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	SecretRef         string                 `protobuf:"bytes,1,opt,name=secret_ref,json=secretRef,proto3" json:"secret_ref,omitempty"`
@@ -2040,9 +2041,9 @@ type ReportRuntimeRequest struct {
 	ReportSequence  uint64                 `protobuf:"varint,3,opt,name=report_sequence,json=reportSequence,proto3" json:"report_sequence,omitempty"`
 	SnapshotVersion uint64                 `protobuf:"varint,4,opt,name=snapshot_version,json=snapshotVersion,proto3" json:"snapshot_version,omitempty"`
 	OwnershipEpoch  uint64                 `protobuf:"varint,5,opt,name=ownership_epoch,json=ownershipEpoch,proto3" json:"ownership_epoch,omitempty"`
-	ObservedAt      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=observed_at,json=observedAt,proto3" json:"observed_at,omitempty"` // for people; never decides order
-	Counters        []*RuntimeCounter      `protobuf:"bytes,7,rep,name=counters,proto3" json:"counters,omitempty"`                       // complete sparse replacement
-	Draining        bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                      // the whole worker leaves: no new assignment, tickets for all it owns
+	ObservedAt      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=observed_at,json=observedAt,proto3" json:"observed_at,omitempty"` // informational; never used for ordering
+	Counters        []*RuntimeCounter      `protobuf:"bytes,7,rep,name=counters,proto3" json:"counters,omitempty"`                       // replaces all previous counters; an omitted proxy is unused
+	Draining        bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                      // the worker is shutting down: it gets no new assignments, and all its proxies get drain tickets
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2204,7 +2205,7 @@ func (x *RuntimeCounter) GetDraining() bool {
 type ReportRuntimeResponse struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
-	RevokeProxyIds   []string               `protobuf:"bytes,2,rep,name=revoke_proxy_ids,json=revokeProxyIds,proto3" json:"revoke_proxy_ids,omitempty"` // a hint that speeds a drain up
+	RevokeProxyIds   []string               `protobuf:"bytes,2,rep,name=revoke_proxy_ids,json=revokeProxyIds,proto3" json:"revoke_proxy_ids,omitempty"` // a hint to speed up draining
 	ReleasedProxyIds []string               `protobuf:"bytes,3,rep,name=released_proxy_ids,json=releasedProxyIds,proto3" json:"released_proxy_ids,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -2265,7 +2266,7 @@ type OutcomeBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
 	SessionId     string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // from 1 in each session
+	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each session
 	Outcomes      []*Outcome             `protobuf:"bytes,4,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2600,7 +2601,7 @@ type RegisterCheckerRequest struct {
 	Levels                   []CheckLevel           `protobuf:"varint,3,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
 	MaxInFlight              uint32                 `protobuf:"varint,4,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
-	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"` // what this checker can run
+	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"` // probes that this checker can run
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -2732,7 +2733,7 @@ func (x *ProbePlugin) GetVersion() string {
 type RegisterCheckerResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ProtocolVersion uint32                 `protobuf:"varint,1,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
-	MaxInFlight     uint32                 `protobuf:"varint,2,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"` // granted
+	MaxInFlight     uint32                 `protobuf:"varint,2,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"` // concurrency limit granted by the host
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2852,7 +2853,7 @@ func (x *StreamCheckTasksRequest) GetMaxInFlight() uint32 {
 type CheckTask struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	TaskId      string                 `protobuf:"bytes,1,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`
-	LeaseToken  string                 `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"` // new and unpredictable at every claim
+	LeaseToken  string                 `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"` // unpredictable; regenerated each time the task is claimed
 	ProxyId     string                 `protobuf:"bytes,3,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
 	Level       CheckLevel             `protobuf:"varint,4,opt,name=level,proto3,enum=controlplane.v1.CheckLevel" json:"level,omitempty"`
 	Proxy       *Proxy                 `protobuf:"bytes,5,opt,name=proxy,proto3" json:"proxy,omitempty"`
@@ -2864,7 +2865,8 @@ type CheckTask struct {
 	MaxAttempts uint32                 `protobuf:"varint,11,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	Probe       string                 `protobuf:"bytes,12,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin; empty = "proxy"
 	ProbeConfig *structpb.Struct       `protobuf:"bytes,13,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	// A service endpoint instead of a proxy; then proxy_id is empty.
+	// Set when the task checks a service endpoint instead of a proxy; proxy_id is then
+	// empty.
 	Service         string   `protobuf:"bytes,14,opt,name=service,proto3" json:"service,omitempty"`
 	EndpointId      string   `protobuf:"bytes,15,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
 	EndpointAddress string   `protobuf:"bytes,16,opt,name=endpoint_address,json=endpointAddress,proto3" json:"endpoint_address,omitempty"`
@@ -3629,7 +3631,7 @@ type SetRoutingRequest struct {
 	Upstreams      []*UpstreamRef         `protobuf:"bytes,3,rep,name=upstreams,proto3" json:"upstreams,omitempty"` // empty = unchanged
 	Strategy       string                 `protobuf:"bytes,4,opt,name=strategy,proto3" json:"strategy,omitempty"`   // empty = unchanged
 	StrategyConfig *structpb.Struct       `protobuf:"bytes,5,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	KeepEnabled    bool                   `protobuf:"varint,6,opt,name=keep_enabled,json=keepEnabled,proto3" json:"keep_enabled,omitempty"` // enabled is not looked at: it stays as it is
+	KeepEnabled    bool                   `protobuf:"varint,6,opt,name=keep_enabled,json=keepEnabled,proto3" json:"keep_enabled,omitempty"` // ignore enabled and keep its current value
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3709,7 +3711,7 @@ func (x *SetRoutingRequest) GetKeepEnabled() bool {
 type ImportProxiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Upstream      string                 `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	List          string                 `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"` // one proxy a line, without credentials; see docs/egress.md
+	List          string                 `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"` // one proxy per line, without credentials; see docs/egress.md
 	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4136,7 +4138,7 @@ type WorkerStatus struct {
 	OwnedProxies        uint32                 `protobuf:"varint,6,opt,name=owned_proxies,json=ownedProxies,proto3" json:"owned_proxies,omitempty"`
 	DrainingProxies     uint32                 `protobuf:"varint,7,opt,name=draining_proxies,json=drainingProxies,proto3" json:"draining_proxies,omitempty"`
 	Connected           bool                   `protobuf:"varint,8,opt,name=connected,proto3" json:"connected,omitempty"`
-	Fenced              bool                   `protobuf:"varint,9,opt,name=fenced,proto3" json:"fenced,omitempty"` // refused its last snapshot
+	Fenced              bool                   `protobuf:"varint,9,opt,name=fenced,proto3" json:"fenced,omitempty"` // the worker rejected its latest snapshot
 	SessionExpiresAt    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=session_expires_at,json=sessionExpiresAt,proto3" json:"session_expires_at,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
@@ -4373,7 +4375,7 @@ func (x *DrainTicket) GetBarrierVersion() uint64 {
 type ExtractRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	IdempotencyKey string                 `protobuf:"bytes,1,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // required, 1..128 printable ASCII
-	Upstream       string                 `protobuf:"bytes,2,opt,name=upstream,proto3" json:"upstream,omitempty"`                                   // or routing; exactly one
+	Upstream       string                 `protobuf:"bytes,2,opt,name=upstream,proto3" json:"upstream,omitempty"`                                   // set exactly one of upstream and routing
 	Routing        string                 `protobuf:"bytes,3,opt,name=routing,proto3" json:"routing,omitempty"`
 	Count          uint32                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"` // 1..100
 	Protocol       Proxy_Protocol         `protobuf:"varint,5,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"`
@@ -4668,7 +4670,7 @@ type UpstreamAvailability struct {
 	ByState          map[string]uint32      `protobuf:"bytes,2,rep,name=by_state,json=byState,proto3" json:"by_state,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	UnownedAvailable uint32                 `protobuf:"varint,3,opt,name=unowned_available,json=unownedAvailable,proto3" json:"unowned_available,omitempty"`
 	Enabled          bool                   `protobuf:"varint,4,opt,name=enabled,proto3" json:"enabled,omitempty"`
-	Brake            bool                   `protobuf:"varint,5,opt,name=brake,proto3" json:"brake,omitempty"` // mass-failure brake engaged
+	Brake            bool                   `protobuf:"varint,5,opt,name=brake,proto3" json:"brake,omitempty"` // mass-failure protection is active
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }

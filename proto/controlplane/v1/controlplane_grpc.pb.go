@@ -31,127 +31,132 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// The egress plane's workers, which are gateways. Exclusive extraction is not part of the
-// worker protocol: AVAILABLE -> EXTRACTED happens only in one atomic store transaction of
-// the host (PoolAdmin.Extract and POST /v1/extractions).
+// The API for egress workers (gateways). Exclusive extraction is not part of the worker
+// protocol: a proxy moves from AVAILABLE to EXTRACTED only in a single atomic store
+// transaction on the host (PoolAdmin.Extract and POST /v1/extractions).
 type WorkerControlPlaneClient interface {
-	// Begins a session and ends the one that the worker had: its report and what it was
-	// sent count no more, and its drains wait for a snapshot again. What it owns it goes
-	// on owning. A session lives for session_ttl after its last accepted report, by the
-	// store's clock.
+	// Starts a session and closes the worker's previous one. The previous session's
+	// report and snapshots are invalidated, and its drains wait for a new snapshot. The
+	// worker keeps its proxies. A session expires session_ttl after its last accepted
+	// report, measured by the store's clock.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: cluster_id, worker_id or instance_id is not what its limit
-	//     allows; a bad zone; build over 128 bytes or with control characters.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id is not that
-	//     of the published configuration.
-	//   - RESOURCE_EXHAUSTED: there are 1,000 workers. Those that are gone are forgotten
-	//     after a while.
+	// Errors:
+	//   - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
+	//     exceeds 128 bytes or has control characters.
+	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
+	//     match the published configuration.
+	//   - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
+	//     removed.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	RegisterWorker(ctx context.Context, in *RegisterWorkerRequest, opts ...grpc.CallOption) (*RegisterWorkerResponse, error)
-	// The worker's snapshots: a full one first, the next one when something of it has
-	// changed, and the same again before half of its validity is over. Each is on record
-	// before it is sent, with the next version. With accept_delta what follows may be a
-	// delta against what was sent before it on this stream. The newest stream of a session
-	// is the one that is sent anything.
+	// Streams the worker's snapshots: a full snapshot first, then an update on each
+	// change. Unchanged content is resent before half of its validity period has elapsed.
+	// Each snapshot is persisted with the next version before it is sent. With
+	// accept_delta, later updates may be deltas against the previous one on this stream.
+	// Only the session's newest stream receives updates.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; last_checksum has neither 32
-	//     bytes nor none; last_version or last_ownership_epoch is over 2^53 and more than
-	//     2^32 above the stored value.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     a snapshot has credentials.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired. An open stream ends with it, too.
-	//   - ABORTED: another WatchSnapshots of this session took this one's place.
-	//   - UNAVAILABLE: no configuration is published; a snapshot was over before it was on
-	//     record; the store was read at an older ownership epoch than the worker has seen;
-	//     this host stops. Watch again.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
+	//     empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
+	//     than 2^32 above the stored value.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (snapshots contain credentials).
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session. This also closes an open stream.
+	//   - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
+	//   - UNAVAILABLE: no configuration is published; a snapshot expired before it was
+	//     persisted; the store returned an older ownership epoch than the worker has seen;
+	//     the host is stopping. Reopen the stream.
 	//
-	// Durability: soft, of what was sent.
+	// Durability: best-effort, for the record of sent snapshots.
 	//
 	// Audit: none.
 	WatchSnapshots(ctx context.Context, in *WatchSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotUpdate], error)
-	// The worker's word on a snapshot. Of those it accepted the highest counts. One that
-	// it refused has its session's reports refused until it accepts a later one. The same
-	// again changes nothing.
+	// Reports whether the worker accepted or rejected a snapshot. The host uses the
+	// highest accepted version. After a rejection, the host rejects the session's reports
+	// until the worker accepts a later snapshot. Repeating an acknowledgement is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; version 0; checksum has not 32
-	//     bytes; a reason over 4 KiB or with control characters.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; version, ownership_epoch and checksum are not together those of a
-	//     snapshot that this session was sent and that still holds.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
+	//     not 32 bytes; the reason exceeds 4 KiB or has control characters.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; version, ownership_epoch and checksum do not all match one snapshot that
+	//     was sent to this session and is still valid.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	AcknowledgeSnapshot(ctx context.Context, in *AcknowledgeSnapshotRequest, opts ...grpc.CallOption) (*AcknowledgeSnapshotResponse, error)
-	// Takes the place of what the worker reported before, and renews its session. A proxy
-	// without a counter has no uses. Drained proxies that the acknowledged snapshot lacks
-	// and that have no uses are released. Fenced by (session_id, report_sequence, digest):
-	// a sequence only rises, gaps allowed, and a replay is answered alike.
+	// Replaces the worker's previous runtime report and renews its session. A proxy
+	// without a counter is treated as unused. Draining proxies are released once they are
+	// unused and absent from the acknowledged snapshot. Reports are fenced by
+	// (session_id, report_sequence, digest): sequences must increase, gaps are allowed,
+	// and a replay returns the same response.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; report_sequence 0; more than 4,096
-	//     counters; a counter without a good proxy_id, or the second of one proxy;
-	//     observed_at is no time.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; the session has acknowledged no snapshot, or refused one and accepted none
-	//     after it; snapshot_version and ownership_epoch are not those of the snapshot
-	//     acknowledged last; more counters than this host takes, which is what
-	//     max_runtime_counters says when the worker registers again.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry repeats
-	//     the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
+	//     are more than 4,096 counters; a counter has a missing, invalid or duplicate
+	//     proxy_id; observed_at is not a valid timestamp.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the session has not acknowledged a snapshot, or rejected one and has not
+	//     accepted a later one; snapshot_version and ownership_epoch do not match the last
+	//     acknowledged snapshot; the number of counters exceeds this host's limit (register
+	//     again to get max_runtime_counters).
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     byte-identical.
+	//   - ABORTED: a higher sequence was already received.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard when it releases proxies, else soft.
+	// Durability: durable if the report releases proxies, otherwise best-effort.
 	//
-	// Audit: `pool.drain` with the state RELEASED, for those that it releases.
+	// Audit: `pool.drain` with the state RELEASED, for the released proxies.
 	ReportRuntime(ctx context.Context, in *ReportRuntimeRequest, opts ...grpc.CallOption) (*ReportRuntimeResponse, error)
-	// Batches of one worker and session, at most 16 in a call; answered with the last
-	// sequence accepted. Each is fenced by itself, by (session_id, sequence, digest): a
-	// replay is accepted and counts once, and those before one that is refused stay
-	// accepted. Outcomes hurry checks and may make a proxy suspect; none is kept.
+	// Reports up to 16 batches of outcomes for one worker and session, and returns the
+	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
+	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
+	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
+	// proxy as suspect; they are not stored.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id, or another than in the first
-	//     batch; sequence 0; no outcomes, or more than 512; an outcome with a bad proxy_id (a
-	//     request sent directly has none) or routing, a stage or error class that is not
-	//     known, a status that is neither 0 nor 100 to 599, or a target_host over 253 bytes.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; more outcomes than this host takes, which is what max_outcome_batch says
-	//     when the worker registers again.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry repeats
-	//     the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
-	//   - RESOURCE_EXHAUSTED: a seventeenth batch: send it in another call.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
+	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
+	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage
+	//     or error class, a status other than 0 or 100 to 599, or a target_host over 253
+	//     bytes.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the number of outcomes exceeds this host's limit (register again to get
+	//     max_outcome_batch).
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     byte-identical.
+	//   - ABORTED: a higher sequence was already received.
+	//   - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
+	//     call.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	ReportOutcomes(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[OutcomeBatch, ReportOutcomesResponse], error)
-	// Explicit completion for controlled maintenance; normal drains complete in
-	// ReportRuntime. It needs no report, and none that is fresh may count uses of the
-	// proxy. The same again is answered alike.
+	// Completes a drain explicitly, for controlled maintenance; drains normally complete
+	// in ReportRuntime. A runtime report is not required, but if a fresh one exists it
+	// must show the proxy as unused. Repeating the request returns the same response.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id, session_id or proxy_id.
-	//   - NOT_FOUND: the worker has no drain of this proxy and assignment_epoch.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; the drain is bound to no snapshot of this session yet; the session has
-	//     not acknowledged the snapshot that lacks the proxy; snapshot_version is below that
-	//     one or above the one acknowledged last; the newest report counts uses of the proxy.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
+	//   - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the drain is not yet bound to a snapshot of this session; the session
+	//     has not acknowledged the snapshot that removes the proxy; snapshot_version is
+	//     older than that snapshot or newer than the last acknowledged one; the latest
+	//     report shows the proxy in use.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.drain` with the state RELEASED.
 	AcknowledgeDrain(ctx context.Context, in *AcknowledgeDrainRequest, opts ...grpc.CallOption) (*AcknowledgeDrainResponse, error)
@@ -241,127 +246,132 @@ func (c *workerControlPlaneClient) AcknowledgeDrain(ctx context.Context, in *Ack
 // All implementations must embed UnimplementedWorkerControlPlaneServer
 // for forward compatibility.
 //
-// The egress plane's workers, which are gateways. Exclusive extraction is not part of the
-// worker protocol: AVAILABLE -> EXTRACTED happens only in one atomic store transaction of
-// the host (PoolAdmin.Extract and POST /v1/extractions).
+// The API for egress workers (gateways). Exclusive extraction is not part of the worker
+// protocol: a proxy moves from AVAILABLE to EXTRACTED only in a single atomic store
+// transaction on the host (PoolAdmin.Extract and POST /v1/extractions).
 type WorkerControlPlaneServer interface {
-	// Begins a session and ends the one that the worker had: its report and what it was
-	// sent count no more, and its drains wait for a snapshot again. What it owns it goes
-	// on owning. A session lives for session_ttl after its last accepted report, by the
-	// store's clock.
+	// Starts a session and closes the worker's previous one. The previous session's
+	// report and snapshots are invalidated, and its drains wait for a new snapshot. The
+	// worker keeps its proxies. A session expires session_ttl after its last accepted
+	// report, measured by the store's clock.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: cluster_id, worker_id or instance_id is not what its limit
-	//     allows; a bad zone; build over 128 bytes or with control characters.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id is not that
-	//     of the published configuration.
-	//   - RESOURCE_EXHAUSTED: there are 1,000 workers. Those that are gone are forgotten
-	//     after a while.
+	// Errors:
+	//   - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
+	//     exceeds 128 bytes or has control characters.
+	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
+	//     match the published configuration.
+	//   - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
+	//     removed.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	RegisterWorker(context.Context, *RegisterWorkerRequest) (*RegisterWorkerResponse, error)
-	// The worker's snapshots: a full one first, the next one when something of it has
-	// changed, and the same again before half of its validity is over. Each is on record
-	// before it is sent, with the next version. With accept_delta what follows may be a
-	// delta against what was sent before it on this stream. The newest stream of a session
-	// is the one that is sent anything.
+	// Streams the worker's snapshots: a full snapshot first, then an update on each
+	// change. Unchanged content is resent before half of its validity period has elapsed.
+	// Each snapshot is persisted with the next version before it is sent. With
+	// accept_delta, later updates may be deltas against the previous one on this stream.
+	// Only the session's newest stream receives updates.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; last_checksum has neither 32
-	//     bytes nor none; last_version or last_ownership_epoch is over 2^53 and more than
-	//     2^32 above the stored value.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     a snapshot has credentials.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired. An open stream ends with it, too.
-	//   - ABORTED: another WatchSnapshots of this session took this one's place.
-	//   - UNAVAILABLE: no configuration is published; a snapshot was over before it was on
-	//     record; the store was read at an older ownership epoch than the worker has seen;
-	//     this host stops. Watch again.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
+	//     empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
+	//     than 2^32 above the stored value.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (snapshots contain credentials).
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session. This also closes an open stream.
+	//   - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
+	//   - UNAVAILABLE: no configuration is published; a snapshot expired before it was
+	//     persisted; the store returned an older ownership epoch than the worker has seen;
+	//     the host is stopping. Reopen the stream.
 	//
-	// Durability: soft, of what was sent.
+	// Durability: best-effort, for the record of sent snapshots.
 	//
 	// Audit: none.
 	WatchSnapshots(*WatchSnapshotsRequest, grpc.ServerStreamingServer[SnapshotUpdate]) error
-	// The worker's word on a snapshot. Of those it accepted the highest counts. One that
-	// it refused has its session's reports refused until it accepts a later one. The same
-	// again changes nothing.
+	// Reports whether the worker accepted or rejected a snapshot. The host uses the
+	// highest accepted version. After a rejection, the host rejects the session's reports
+	// until the worker accepts a later snapshot. Repeating an acknowledgement is a no-op.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; version 0; checksum has not 32
-	//     bytes; a reason over 4 KiB or with control characters.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; version, ownership_epoch and checksum are not together those of a
-	//     snapshot that this session was sent and that still holds.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
+	//     not 32 bytes; the reason exceeds 4 KiB or has control characters.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; version, ownership_epoch and checksum do not all match one snapshot that
+	//     was sent to this session and is still valid.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	AcknowledgeSnapshot(context.Context, *AcknowledgeSnapshotRequest) (*AcknowledgeSnapshotResponse, error)
-	// Takes the place of what the worker reported before, and renews its session. A proxy
-	// without a counter has no uses. Drained proxies that the acknowledged snapshot lacks
-	// and that have no uses are released. Fenced by (session_id, report_sequence, digest):
-	// a sequence only rises, gaps allowed, and a replay is answered alike.
+	// Replaces the worker's previous runtime report and renews its session. A proxy
+	// without a counter is treated as unused. Draining proxies are released once they are
+	// unused and absent from the acknowledged snapshot. Reports are fenced by
+	// (session_id, report_sequence, digest): sequences must increase, gaps are allowed,
+	// and a replay returns the same response.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id; report_sequence 0; more than 4,096
-	//     counters; a counter without a good proxy_id, or the second of one proxy;
-	//     observed_at is no time.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; the session has acknowledged no snapshot, or refused one and accepted none
-	//     after it; snapshot_version and ownership_epoch are not those of the snapshot
-	//     acknowledged last; more counters than this host takes, which is what
-	//     max_runtime_counters says when the worker registers again.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry repeats
-	//     the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
+	//     are more than 4,096 counters; a counter has a missing, invalid or duplicate
+	//     proxy_id; observed_at is not a valid timestamp.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the session has not acknowledged a snapshot, or rejected one and has not
+	//     accepted a later one; snapshot_version and ownership_epoch do not match the last
+	//     acknowledged snapshot; the number of counters exceeds this host's limit (register
+	//     again to get max_runtime_counters).
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     byte-identical.
+	//   - ABORTED: a higher sequence was already received.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard when it releases proxies, else soft.
+	// Durability: durable if the report releases proxies, otherwise best-effort.
 	//
-	// Audit: `pool.drain` with the state RELEASED, for those that it releases.
+	// Audit: `pool.drain` with the state RELEASED, for the released proxies.
 	ReportRuntime(context.Context, *ReportRuntimeRequest) (*ReportRuntimeResponse, error)
-	// Batches of one worker and session, at most 16 in a call; answered with the last
-	// sequence accepted. Each is fenced by itself, by (session_id, sequence, digest): a
-	// replay is accepted and counts once, and those before one that is refused stay
-	// accepted. Outcomes hurry checks and may make a proxy suspect; none is kept.
+	// Reports up to 16 batches of outcomes for one worker and session, and returns the
+	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
+	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
+	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
+	// proxy as suspect; they are not stored.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id or session_id, or another than in the first
-	//     batch; sequence 0; no outcomes, or more than 512; an outcome with a bad proxy_id (a
-	//     request sent directly has none) or routing, a stage or error class that is not
-	//     known, a status that is neither 0 nor 100 to 599, or a target_host over 253 bytes.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; more outcomes than this host takes, which is what max_outcome_batch says
-	//     when the worker registers again.
-	//   - ALREADY_EXISTS: this sequence was sent before with other content: a retry repeats
-	//     the same bytes.
-	//   - ABORTED: a higher sequence was sent before.
-	//   - RESOURCE_EXHAUSTED: a seventeenth batch: send it in another call.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
+	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
+	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage
+	//     or error class, a status other than 0 or 100 to 599, or a target_host over 253
+	//     bytes.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the number of outcomes exceeds this host's limit (register again to get
+	//     max_outcome_batch).
+	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//     byte-identical.
+	//   - ABORTED: a higher sequence was already received.
+	//   - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
+	//     call.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	ReportOutcomes(grpc.ClientStreamingServer[OutcomeBatch, ReportOutcomesResponse]) error
-	// Explicit completion for controlled maintenance; normal drains complete in
-	// ReportRuntime. It needs no report, and none that is fresh may count uses of the
-	// proxy. The same again is answered alike.
+	// Completes a drain explicitly, for controlled maintenance; drains normally complete
+	// in ReportRuntime. A runtime report is not required, but if a fresh one exists it
+	// must show the proxy as unused. Repeating the request returns the same response.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad worker_id, session_id or proxy_id.
-	//   - NOT_FOUND: the worker has no drain of this proxy and assignment_epoch.
-	//   - FAILED_PRECONDITION: session_id is not the worker's current session, or has
-	//     expired; the drain is bound to no snapshot of this session yet; the session has
-	//     not acknowledged the snapshot that lacks the proxy; snapshot_version is below that
-	//     one or above the one acknowledged last; the newest report counts uses of the proxy.
+	// Errors:
+	//   - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
+	//   - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
+	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//     session; the drain is not yet bound to a snapshot of this session; the session
+	//     has not acknowledged the snapshot that removes the proxy; snapshot_version is
+	//     older than that snapshot or newer than the last acknowledged one; the latest
+	//     report shows the proxy in use.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.drain` with the state RELEASED.
 	AcknowledgeDrain(context.Context, *AcknowledgeDrainRequest) (*AcknowledgeDrainResponse, error)
@@ -553,57 +563,58 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Checkers outside the hosts. They only observe; what an observation means the hosts
-// decide.
+// The API for external health checkers. Checkers only report observations; the hosts
+// evaluate them.
 type CheckerControlPlaneClient interface {
-	// Notes what a checker can do, and grants how many tasks it may hold at once: what it
-	// asks for, and not more than 256 or the host's own bound. Another instance, or other
-	// probes, take the place of the former; what the checker holds it goes on holding.
+	// Registers a checker's capabilities and grants its requested task concurrency,
+	// capped at 256 or the host's configured limit. Registering a different instance or
+	// set of probes replaces the previous registration. The checker keeps its leases.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id or instance_id; a checker_id that begins with
-	//     `host-`, as those of hosts' own checkers do; no levels, one that is not known, or
-	//     one twice; max_in_flight 0; more than 256 probes, one with a bad name or version,
-	//     or one twice.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
+	//     `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
+	//     unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
+	//     is repeated or has an invalid name or version.
 	//   - FAILED_PRECONDITION: supported_protocol_version is not 1.
-	//   - RESOURCE_EXHAUSTED: there are 1,000 checkers. Those that are gone are forgotten
-	//     after a while.
+	//   - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
+	//     eventually removed.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	RegisterChecker(ctx context.Context, in *RegisterCheckerRequest, opts ...grpc.CallOption) (*RegisterCheckerResponse, error)
-	// Bounded pull: leases this checker_id has not finished fill the window, and
-	// a reconnect does not widen it. The stream stays open and refills.
+	// Streams check tasks up to the checker's concurrency limit. All unfinished leases of
+	// this checker_id count toward the limit, even after a reconnect. The stream stays
+	// open and delivers more tasks as slots become free.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id or instance_id; a level that is not known, comes
-	//     twice, or was not registered.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     a task may have a credential.
-	//   - FAILED_PRECONDITION: this instance of the checker is not registered, or was
-	//     forgotten, or another one has registered since.
-	//   - UNAVAILABLE: there is nothing to check at all: no service has a probe, and no
-	//     configuration of the pool is published; this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
+	//     repeated or not registered.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (tasks may contain credentials).
+	//   - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
+	//     replaced by a newer instance.
+	//   - UNAVAILABLE: there is nothing to check, because no service has a probe and no
+	//     pool configuration is published; the host is stopping.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	StreamCheckTasks(ctx context.Context, in *StreamCheckTasksRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckTask], error)
-	// Each observation has a receipt, in their order. One that is refused leaves the
-	// others as they are; its receipt has the first that holds of these reasons: `gone`
-	// (there is no such task any more), `overtaken` (the lease ran out or it was reported
-	// already), `foreign` (another checker holds it), `proxy`, `level`, `target` (it speaks
-	// of another proxy, level, routing or URL than the task, or of an exit address that it
-	// does not ask for), `bad result`. The same observation again is accepted and counts
-	// once.
+	// Reports check results and returns one receipt per observation, in request order. A
+	// rejected observation does not affect the others. Its receipt gives the first reason
+	// that applies: `gone` (the task no longer exists); `overtaken` (the lease expired or
+	// the task was already reported); `foreign` (another checker holds the lease);
+	// `proxy`, `level`, `target` (the proxy, level, routing or URL differs from the
+	// task's, or the observation has an egress address that the task did not request);
+	// `bad result`. A replay is accepted and counted once.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id; no observations, or more than 1,000; a level,
-	//     result or error class that is not known to this host.
-	//   - FAILED_PRECONDITION: the checker is not registered, or was forgotten.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
+	//     1,000; a level, result or error class is unknown to this host.
+	//   - FAILED_PRECONDITION: the checker is not registered or was removed.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	ReportObservations(ctx context.Context, in *ReportObservationsRequest, opts ...grpc.CallOption) (*ReportObservationsResponse, error)
@@ -660,57 +671,58 @@ func (c *checkerControlPlaneClient) ReportObservations(ctx context.Context, in *
 // All implementations must embed UnimplementedCheckerControlPlaneServer
 // for forward compatibility.
 //
-// Checkers outside the hosts. They only observe; what an observation means the hosts
-// decide.
+// The API for external health checkers. Checkers only report observations; the hosts
+// evaluate them.
 type CheckerControlPlaneServer interface {
-	// Notes what a checker can do, and grants how many tasks it may hold at once: what it
-	// asks for, and not more than 256 or the host's own bound. Another instance, or other
-	// probes, take the place of the former; what the checker holds it goes on holding.
+	// Registers a checker's capabilities and grants its requested task concurrency,
+	// capped at 256 or the host's configured limit. Registering a different instance or
+	// set of probes replaces the previous registration. The checker keeps its leases.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id or instance_id; a checker_id that begins with
-	//     `host-`, as those of hosts' own checkers do; no levels, one that is not known, or
-	//     one twice; max_in_flight 0; more than 256 probes, one with a bad name or version,
-	//     or one twice.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
+	//     `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
+	//     unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
+	//     is repeated or has an invalid name or version.
 	//   - FAILED_PRECONDITION: supported_protocol_version is not 1.
-	//   - RESOURCE_EXHAUSTED: there are 1,000 checkers. Those that are gone are forgotten
-	//     after a while.
+	//   - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
+	//     eventually removed.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	RegisterChecker(context.Context, *RegisterCheckerRequest) (*RegisterCheckerResponse, error)
-	// Bounded pull: leases this checker_id has not finished fill the window, and
-	// a reconnect does not widen it. The stream stays open and refills.
+	// Streams check tasks up to the checker's concurrency limit. All unfinished leases of
+	// this checker_id count toward the limit, even after a reconnect. The stream stays
+	// open and delivers more tasks as slots become free.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id or instance_id; a level that is not known, comes
-	//     twice, or was not registered.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     a task may have a credential.
-	//   - FAILED_PRECONDITION: this instance of the checker is not registered, or was
-	//     forgotten, or another one has registered since.
-	//   - UNAVAILABLE: there is nothing to check at all: no service has a probe, and no
-	//     configuration of the pool is published; this host stops.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
+	//     repeated or not registered.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (tasks may contain credentials).
+	//   - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
+	//     replaced by a newer instance.
+	//   - UNAVAILABLE: there is nothing to check, because no service has a probe and no
+	//     pool configuration is published; the host is stopping.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	StreamCheckTasks(*StreamCheckTasksRequest, grpc.ServerStreamingServer[CheckTask]) error
-	// Each observation has a receipt, in their order. One that is refused leaves the
-	// others as they are; its receipt has the first that holds of these reasons: `gone`
-	// (there is no such task any more), `overtaken` (the lease ran out or it was reported
-	// already), `foreign` (another checker holds it), `proxy`, `level`, `target` (it speaks
-	// of another proxy, level, routing or URL than the task, or of an exit address that it
-	// does not ask for), `bad result`. The same observation again is accepted and counts
-	// once.
+	// Reports check results and returns one receipt per observation, in request order. A
+	// rejected observation does not affect the others. Its receipt gives the first reason
+	// that applies: `gone` (the task no longer exists); `overtaken` (the lease expired or
+	// the task was already reported); `foreign` (another checker holds the lease);
+	// `proxy`, `level`, `target` (the proxy, level, routing or URL differs from the
+	// task's, or the observation has an egress address that the task did not request);
+	// `bad result`. A replay is accepted and counted once.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad checker_id; no observations, or more than 1,000; a level,
-	//     result or error class that is not known to this host.
-	//   - FAILED_PRECONDITION: the checker is not registered, or was forgotten.
+	// Errors:
+	//   - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
+	//     1,000; a level, result or error class is unknown to this host.
+	//   - FAILED_PRECONDITION: the checker is not registered or was removed.
 	//
-	// Durability: soft.
+	// Durability: best-effort.
 	//
 	// Audit: none.
 	ReportObservations(context.Context, *ReportObservationsRequest) (*ReportObservationsResponse, error)
@@ -844,142 +856,146 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Operators of the egress plane.
+// The administration API for the egress plane.
 type PoolAdminClient interface {
-	// Validates, and publishes unless dry_run; expected_revision 0 = unconditional. What
-	// operators switched stays switched, as long as what it is of is there; a warning
-	// names it.
+	// Validates a pool configuration and publishes it unless dry_run is set. An
+	// expected_revision of 0 publishes unconditionally. Operator overrides remain in
+	// effect while their upstream or routing exists, and are reported as warnings.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: yaml is empty or over 1 MiB, or does not hold: the text says
-	//     where and what is allowed; a strategy or probe that does not exist, or a config
-	//     that its schema refuses.
-	//   - FAILED_PRECONDITION: expected_revision is not the current one; yaml is of another
-	//     cluster than what is published.
-	//   - UNAVAILABLE: reason `plugin`: a plugin that never ran cannot say whether it takes
-	//     its config.
+	// Errors:
+	//   - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
+	//     the location and the allowed values); a strategy or probe does not exist, or its
+	//     config fails schema validation.
+	//   - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
+	//     names a different cluster than the published configuration.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard. A dry run reads only.
+	// Durability: durable. A dry run is read-only.
 	//
-	// Audit: `pool.config` with the revision; of a dry run none.
+	// Audit: `pool.config` with the revision; none for a dry run.
 	PublishConfig(ctx context.Context, in *PublishConfigRequest, opts ...grpc.CallOption) (*PublishConfigResponse, error)
-	// The document that is published, and the revision of all that is in force, which is
-	// 0 before the first.
+	// Returns the published document and the revision of the effective configuration,
+	// including overrides. The revision is 0 until a configuration is published.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetConfig(ctx context.Context, in *GetConfigRequest, opts ...grpc.CallOption) (*GetConfigResponse, error)
-	// Switches an upstream. Off, no routing sends anything to it, and nothing of it is
-	// assigned or extracted; its proxies stay where they are. The same again changes
-	// nothing and makes no entry.
+	// Enables or disables an upstream. A disabled upstream receives no traffic from any
+	// routing. Its proxies remain in place, but are not newly assigned or extracted.
+	// Setting the same value again is a no-op and is not audited.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad upstream.
+	// Errors:
+	// - INVALID_ARGUMENT: the upstream name is invalid.
 	// - NOT_FOUND: the published configuration has no such upstream.
 	// - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.upstream`.
 	SetUpstreamEnabled(ctx context.Context, in *SetUpstreamEnabledRequest, opts ...grpc.CallOption) (*PoolRevision, error)
-	// Switches a routing, and may give it other upstreams and another strategy. What is
-	// as it was makes no entry.
+	// Enables or disables a routing, and optionally replaces its upstreams and strategy.
+	// A request that changes nothing is not audited.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad routing; more than 100 upstreams, a bad name, one twice or
-	//     one that is not in the published configuration, a weight that is not 1 to
-	//     1,000,000, a priority over 1,000; a strategy that does not exist, a strategy_config
-	//     over 64 KiB, without a strategy, or that its schema refuses.
+	// Errors:
+	//   - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
+	//     an upstream name is invalid, repeated or not in the published configuration; a
+	//     weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
+	//     exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
+	//     validation.
 	//   - NOT_FOUND: the published configuration has no such routing.
-	//   - UNAVAILABLE: no configuration is published; reason `plugin`: a plugin that never
-	//     ran cannot say whether it takes its config.
+	//   - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
+	//     started and cannot validate the configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.routing`.
 	SetRouting(ctx context.Context, in *SetRoutingRequest, opts ...grpc.CallOption) (*PoolRevision, error)
-	// Adds the proxies of a list, or makes those that are there last longer. Lines that do
-	// not hold are told by number, and the others are imported. A long list takes several
-	// transactions: an error's text says how many of its proxies are imported, and the
-	// same list again does the rest.
+	// Adds proxies from a list and extends the lifetime of those that already exist.
+	// Invalid lines are reported by line number; the rest are imported. A long list uses
+	// several transactions. If the call fails, the error message reports how many proxies
+	// were imported; resend the same list to import the rest.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad upstream; a list that is empty, is over 1 MiB or names a
-	//     secretRef; a ttl that is not 1 s to 24 h.
+	// Errors:
+	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
+	//     or names a secretRef; ttl is outside 1 s to 24 h.
 	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would have more than 10,000 proxies. Those that
-	//     have expired are forgotten after a while.
+	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies. Expired proxies are
+	//     eventually removed.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard, for each 500 proxies.
+	// Durability: durable, in transactions of up to 500 proxies.
 	//
-	// Audit: `pool.import` with how many lines were added and rejected, for each
-	// transaction.
+	// Audit: one `pool.import` per transaction, with the number of lines added and
+	// rejected.
 	ImportProxies(ctx context.Context, in *ImportProxiesRequest, opts ...grpc.CallOption) (*ImportProxiesResponse, error)
-	// One page of what there is, by upstream and then by when it ends. A page may be
-	// short, or empty, and not be the last: next_page_token says.
+	// Returns one page of proxies, ordered by upstream and then by expiry. A short or
+	// empty page is not necessarily the last; continue until next_page_token is empty.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad upstream; a state that is none; page_size over 1,000; a
-	//     page_token that this call did not give out.
+	// Errors:
+	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
+	//     exceeds 1,000; page_token was not issued by this RPC.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListProxies(ctx context.Context, in *ListProxiesRequest, opts ...grpc.CallOption) (*ListProxiesResponse, error)
-	// The workers that are known, 1,000 at most.
+	// Lists the known workers, up to 1,000.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListWorkers(ctx context.Context, in *ListWorkersRequest, opts ...grpc.CallOption) (*ListWorkersResponse, error)
-	// Has a proxy taken from its owner. A drain that is under way, or that has ended
-	// without a new owner since, is answered and nothing is begun.
+	// Starts draining a proxy from the worker that owns it. If a drain is in progress, or
+	// has finished and the proxy has not been reassigned since, returns that drain's
+	// ticket without starting another.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad proxy_id; a reason over 4 KiB or with control characters.
-	// - NOT_FOUND: there is no such proxy.
-	// - FAILED_PRECONDITION: the proxy has no owner.
+	// Errors:
+	//   - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
+	//     characters.
+	//   - NOT_FOUND: the proxy does not exist.
+	//   - FAILED_PRECONDITION: the proxy has no owner.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.drain` with the state PENDING.
 	BeginDrain(ctx context.Context, in *BeginDrainRequest, opts ...grpc.CallOption) (*DrainTicket, error)
-	// Gives proxies away for good, with their credentials: only ones that are available,
-	// nobody's and usable for long enough. The same idempotency_key of the same caller
-	// with the same request has the same answer for 24 h. With fewer than count the answer
-	// has a shortfall, and workers give some up meanwhile.
+	// Permanently takes proxies out of the pool and returns them with their credentials.
+	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
+	// caller that repeats a request with the same idempotency_key gets the same response
+	// for 24 h. If fewer than count are eligible, the response reports a shortfall and
+	// workers release some proxies in the background.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; both
-	//     of upstream and routing, or neither, or a bad one; count is not 1 to 100; a
-	//     protocol that is not known; min_remaining is not 0 to 24 h; more than 32 labels, or
-	//     a bad one.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     the answer has credentials.
+	// Errors:
+	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
+	//     exactly one valid upstream or routing is set; count is outside 1 to 100; the
+	//     protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
+	//     labels, or a label is invalid.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (the response contains credentials).
 	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing, or every upstream that this could be from, is
-	//     switched off.
-	//   - ALREADY_EXISTS: the key was sent before with another request.
-	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no proxy is free that fits. This answer is
-	//     not remembered: try again.
+	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled.
+	//   - ALREADY_EXISTS: the key was already used with a different request.
+	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
+	//     stored under the key, so you can retry.
 	//   - UNAVAILABLE: no configuration is published; this host does not have the
-	//     credentials yet: the same request again has the same proxies.
+	//     credentials yet, in which case retrying the request returns the same proxies.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `pool.extract` with the proxies; a replay makes none.
+	// Audit: `pool.extract` with the proxies; none for a replay.
 	Extract(ctx context.Context, in *ExtractRequest, opts ...grpc.CallOption) (*ExtractResponse, error)
-	// The proxies of each upstream that is configured or ever had one, counted by state.
+	// Returns proxy counts by state for each upstream that is configured or has ever had
+	// a proxy.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetAvailability(ctx context.Context, in *GetAvailabilityRequest, opts ...grpc.CallOption) (*GetAvailabilityResponse, error)
@@ -1097,142 +1113,146 @@ func (c *poolAdminClient) GetAvailability(ctx context.Context, in *GetAvailabili
 // All implementations must embed UnimplementedPoolAdminServer
 // for forward compatibility.
 //
-// Operators of the egress plane.
+// The administration API for the egress plane.
 type PoolAdminServer interface {
-	// Validates, and publishes unless dry_run; expected_revision 0 = unconditional. What
-	// operators switched stays switched, as long as what it is of is there; a warning
-	// names it.
+	// Validates a pool configuration and publishes it unless dry_run is set. An
+	// expected_revision of 0 publishes unconditionally. Operator overrides remain in
+	// effect while their upstream or routing exists, and are reported as warnings.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: yaml is empty or over 1 MiB, or does not hold: the text says
-	//     where and what is allowed; a strategy or probe that does not exist, or a config
-	//     that its schema refuses.
-	//   - FAILED_PRECONDITION: expected_revision is not the current one; yaml is of another
-	//     cluster than what is published.
-	//   - UNAVAILABLE: reason `plugin`: a plugin that never ran cannot say whether it takes
-	//     its config.
+	// Errors:
+	//   - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
+	//     the location and the allowed values); a strategy or probe does not exist, or its
+	//     config fails schema validation.
+	//   - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
+	//     names a different cluster than the published configuration.
+	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//     configuration.
 	//
-	// Durability: hard. A dry run reads only.
+	// Durability: durable. A dry run is read-only.
 	//
-	// Audit: `pool.config` with the revision; of a dry run none.
+	// Audit: `pool.config` with the revision; none for a dry run.
 	PublishConfig(context.Context, *PublishConfigRequest) (*PublishConfigResponse, error)
-	// The document that is published, and the revision of all that is in force, which is
-	// 0 before the first.
+	// Returns the published document and the revision of the effective configuration,
+	// including overrides. The revision is 0 until a configuration is published.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetConfig(context.Context, *GetConfigRequest) (*GetConfigResponse, error)
-	// Switches an upstream. Off, no routing sends anything to it, and nothing of it is
-	// assigned or extracted; its proxies stay where they are. The same again changes
-	// nothing and makes no entry.
+	// Enables or disables an upstream. A disabled upstream receives no traffic from any
+	// routing. Its proxies remain in place, but are not newly assigned or extracted.
+	// Setting the same value again is a no-op and is not audited.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad upstream.
+	// Errors:
+	// - INVALID_ARGUMENT: the upstream name is invalid.
 	// - NOT_FOUND: the published configuration has no such upstream.
 	// - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.upstream`.
 	SetUpstreamEnabled(context.Context, *SetUpstreamEnabledRequest) (*PoolRevision, error)
-	// Switches a routing, and may give it other upstreams and another strategy. What is
-	// as it was makes no entry.
+	// Enables or disables a routing, and optionally replaces its upstreams and strategy.
+	// A request that changes nothing is not audited.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad routing; more than 100 upstreams, a bad name, one twice or
-	//     one that is not in the published configuration, a weight that is not 1 to
-	//     1,000,000, a priority over 1,000; a strategy that does not exist, a strategy_config
-	//     over 64 KiB, without a strategy, or that its schema refuses.
+	// Errors:
+	//   - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
+	//     an upstream name is invalid, repeated or not in the published configuration; a
+	//     weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
+	//     exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
+	//     validation.
 	//   - NOT_FOUND: the published configuration has no such routing.
-	//   - UNAVAILABLE: no configuration is published; reason `plugin`: a plugin that never
-	//     ran cannot say whether it takes its config.
+	//   - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
+	//     started and cannot validate the configuration.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.routing`.
 	SetRouting(context.Context, *SetRoutingRequest) (*PoolRevision, error)
-	// Adds the proxies of a list, or makes those that are there last longer. Lines that do
-	// not hold are told by number, and the others are imported. A long list takes several
-	// transactions: an error's text says how many of its proxies are imported, and the
-	// same list again does the rest.
+	// Adds proxies from a list and extends the lifetime of those that already exist.
+	// Invalid lines are reported by line number; the rest are imported. A long list uses
+	// several transactions. If the call fails, the error message reports how many proxies
+	// were imported; resend the same list to import the rest.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad upstream; a list that is empty, is over 1 MiB or names a
-	//     secretRef; a ttl that is not 1 s to 24 h.
+	// Errors:
+	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
+	//     or names a secretRef; ttl is outside 1 s to 24 h.
 	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would have more than 10,000 proxies. Those that
-	//     have expired are forgotten after a while.
+	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies. Expired proxies are
+	//     eventually removed.
 	//   - UNAVAILABLE: no configuration is published.
 	//
-	// Durability: hard, for each 500 proxies.
+	// Durability: durable, in transactions of up to 500 proxies.
 	//
-	// Audit: `pool.import` with how many lines were added and rejected, for each
-	// transaction.
+	// Audit: one `pool.import` per transaction, with the number of lines added and
+	// rejected.
 	ImportProxies(context.Context, *ImportProxiesRequest) (*ImportProxiesResponse, error)
-	// One page of what there is, by upstream and then by when it ends. A page may be
-	// short, or empty, and not be the last: next_page_token says.
+	// Returns one page of proxies, ordered by upstream and then by expiry. A short or
+	// empty page is not necessarily the last; continue until next_page_token is empty.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: a bad upstream; a state that is none; page_size over 1,000; a
-	//     page_token that this call did not give out.
+	// Errors:
+	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
+	//     exceeds 1,000; page_token was not issued by this RPC.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListProxies(context.Context, *ListProxiesRequest) (*ListProxiesResponse, error)
-	// The workers that are known, 1,000 at most.
+	// Lists the known workers, up to 1,000.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error)
-	// Has a proxy taken from its owner. A drain that is under way, or that has ended
-	// without a new owner since, is answered and nothing is begun.
+	// Starts draining a proxy from the worker that owns it. If a drain is in progress, or
+	// has finished and the proxy has not been reassigned since, returns that drain's
+	// ticket without starting another.
 	//
-	// Refuses:
-	// - INVALID_ARGUMENT: a bad proxy_id; a reason over 4 KiB or with control characters.
-	// - NOT_FOUND: there is no such proxy.
-	// - FAILED_PRECONDITION: the proxy has no owner.
+	// Errors:
+	//   - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
+	//     characters.
+	//   - NOT_FOUND: the proxy does not exist.
+	//   - FAILED_PRECONDITION: the proxy has no owner.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
 	// Audit: `pool.drain` with the state PENDING.
 	BeginDrain(context.Context, *BeginDrainRequest) (*DrainTicket, error)
-	// Gives proxies away for good, with their credentials: only ones that are available,
-	// nobody's and usable for long enough. The same idempotency_key of the same caller
-	// with the same request has the same answer for 24 h. With fewer than count the answer
-	// has a shortfall, and workers give some up meanwhile.
+	// Permanently takes proxies out of the pool and returns them with their credentials.
+	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
+	// caller that repeats a request with the same idempotency_key gets the same response
+	// for 24 h. If fewer than count are eligible, the response reports a shortfall and
+	// workers release some proxies in the background.
 	//
-	// Refuses:
-	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; both
-	//     of upstream and routing, or neither, or a bad one; count is not 1 to 100; a
-	//     protocol that is not known; min_remaining is not 0 to 24 h; more than 32 labels, or
-	//     a bad one.
-	//   - PERMISSION_DENIED: the host speaks plaintext and the caller is on another machine:
-	//     the answer has credentials.
+	// Errors:
+	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
+	//     exactly one valid upstream or routing is set; count is outside 1 to 100; the
+	//     protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
+	//     labels, or a label is invalid.
+	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//     (the response contains credentials).
 	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing, or every upstream that this could be from, is
-	//     switched off.
-	//   - ALREADY_EXISTS: the key was sent before with another request.
-	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no proxy is free that fits. This answer is
-	//     not remembered: try again.
+	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled.
+	//   - ALREADY_EXISTS: the key was already used with a different request.
+	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
+	//     stored under the key, so you can retry.
 	//   - UNAVAILABLE: no configuration is published; this host does not have the
-	//     credentials yet: the same request again has the same proxies.
+	//     credentials yet, in which case retrying the request returns the same proxies.
 	//
-	// Durability: hard.
+	// Durability: durable.
 	//
-	// Audit: `pool.extract` with the proxies; a replay makes none.
+	// Audit: `pool.extract` with the proxies; none for a replay.
 	Extract(context.Context, *ExtractRequest) (*ExtractResponse, error)
-	// The proxies of each upstream that is configured or ever had one, counted by state.
+	// Returns proxy counts by state for each upstream that is configured or has ever had
+	// a proxy.
 	//
-	// Refuses: nothing of its own.
+	// Errors: only the common ones.
 	//
-	// Durability: reads only.
+	// Durability: read-only.
 	//
 	// Audit: none.
 	GetAvailability(context.Context, *GetAvailabilityRequest) (*GetAvailabilityResponse, error)

@@ -86,7 +86,7 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 type Verdict int32
 
 const (
-	Verdict_VERDICT_UNSPECIFIED Verdict = 0 // read as MISSING
+	Verdict_VERDICT_UNSPECIFIED Verdict = 0 // treated as MISSING
 	Verdict_VERDICT_PASS        Verdict = 1
 	Verdict_VERDICT_BREACH      Verdict = 2
 	Verdict_VERDICT_MISSING     Verdict = 3
@@ -138,7 +138,7 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 type ConfigSnapshot_Form int32
 
 const (
-	ConfigSnapshot_FORM_UNSPECIFIED ConfigSnapshot_Form = 0 // read as FULL
+	ConfigSnapshot_FORM_UNSPECIFIED ConfigSnapshot_Form = 0 // treated as FULL
 	ConfigSnapshot_FORM_FULL        ConfigSnapshot_Form = 1
 	ConfigSnapshot_FORM_DELTA       ConfigSnapshot_Form = 2
 	ConfigSnapshot_FORM_UNCHANGED   ConfigSnapshot_Form = 3
@@ -245,7 +245,7 @@ func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
 type TargetingRule_Operator int32
 
 const (
-	TargetingRule_OPERATOR_UNSPECIFIED TargetingRule_Operator = 0  // read as IN
+	TargetingRule_OPERATOR_UNSPECIFIED TargetingRule_Operator = 0  // treated as IN
 	TargetingRule_OPERATOR_IN          TargetingRule_Operator = 1  // string equals a value, byte for byte
 	TargetingRule_OPERATOR_NOT_IN      TargetingRule_Operator = 2  // string equals none of the values
 	TargetingRule_OPERATOR_STARTS_WITH TargetingRule_Operator = 3  // string prefix
@@ -566,7 +566,7 @@ type Deployment_State int32
 
 const (
 	Deployment_STATE_UNSPECIFIED Deployment_State = 0
-	Deployment_STATE_WAITING     Deployment_State = 1 // for endpoints of the release's variant
+	Deployment_STATE_WAITING     Deployment_State = 1 // waiting for endpoints of the release's variant
 	Deployment_STATE_RUNNING     Deployment_State = 2
 	Deployment_STATE_SUCCEEDED   Deployment_State = 3
 	Deployment_STATE_FAILED      Deployment_State = 4
@@ -625,7 +625,7 @@ type EndpointHealth_State int32
 const (
 	EndpointHealth_STATE_UNSPECIFIED EndpointHealth_State = 0 // not checked yet: stays in the snapshot
 	EndpointHealth_STATE_AVAILABLE   EndpointHealth_State = 1
-	EndpointHealth_STATE_SUSPECT     EndpointHealth_State = 2 // failed, but not often enough; stays in the snapshot
+	EndpointHealth_STATE_SUSPECT     EndpointHealth_State = 2 // failing, but below the failure threshold; stays in the snapshot
 	EndpointHealth_STATE_UNHEALTHY   EndpointHealth_State = 3
 )
 
@@ -915,8 +915,8 @@ func (x *GetDrainStatusRequest) GetEndpointId() string {
 type DrainStatus struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Withdrawn      bool                   `protobuf:"varint,1,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`                                 // the current snapshot routes no new calls to the endpoint
-	PendingClients uint32                 `protobuf:"varint,2,opt,name=pending_clients,json=pendingClients,proto3" json:"pending_clients,omitempty"` // have not confirmed such a snapshot
-	BusyClients    uint32                 `protobuf:"varint,3,opt,name=busy_clients,json=busyClients,proto3" json:"busy_clients,omitempty"`          // still have calls in flight to the endpoint
+	PendingClients uint32                 `protobuf:"varint,2,opt,name=pending_clients,json=pendingClients,proto3" json:"pending_clients,omitempty"` // clients that have not confirmed such a snapshot
+	BusyClients    uint32                 `protobuf:"varint,3,opt,name=busy_clients,json=busyClients,proto3" json:"busy_clients,omitempty"`          // clients with calls still in flight to the endpoint
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1028,12 +1028,12 @@ type WatchConfigRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	ClientId      string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	LastVersion   uint64                 `protobuf:"varint,3,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // 0 = none held
+	LastVersion   uint64                 `protobuf:"varint,3,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // 0 = the client has no snapshot
 	LastChecksum  []byte                 `protobuf:"bytes,4,opt,name=last_checksum,json=lastChecksum,proto3" json:"last_checksum,omitempty"`
 	AcceptDelta   bool                   `protobuf:"varint,5,opt,name=accept_delta,json=acceptDelta,proto3" json:"accept_delta,omitempty"`
 	CallerService string                 `protobuf:"bytes,6,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // checked against the peer's SPIFFE ID under mTLS
 	CallerRegion  string                 `protobuf:"bytes,7,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
-	DigestFormat  uint32                 `protobuf:"varint,8,opt,name=digest_format,json=digestFormat,proto3" json:"digest_format,omitempty"` // newest known; 0 = 1
+	DigestFormat  uint32                 `protobuf:"varint,8,opt,name=digest_format,json=digestFormat,proto3" json:"digest_format,omitempty"` // newest format that the client supports; 0 = 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1124,7 +1124,7 @@ func (x *WatchConfigRequest) GetDigestFormat() uint32 {
 	return 0
 }
 
-// All that an in-process pipeline needs to decide every request.
+// The configuration that a client needs to route every request in process.
 type ConfigSnapshot struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	Service             string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1134,13 +1134,13 @@ type ConfigSnapshot struct {
 	Flags               []*FlagRule            `protobuf:"bytes,5,rep,name=flags,proto3" json:"flags,omitempty"`     // sorted by flag key bytes
 	Residency           *ResidencyPolicy       `protobuf:"bytes,6,opt,name=residency,proto3" json:"residency,omitempty"`
 	Plan                *Plan                  `protobuf:"bytes,7,opt,name=plan,proto3" json:"plan,omitempty"`         // how to choose among the endpoints of one variant
-	Checksum            []byte                 `protobuf:"bytes,8,opt,name=checksum,proto3" json:"checksum,omitempty"` // of the content; package sdk/dona/digest says how
+	Checksum            []byte                 `protobuf:"bytes,8,opt,name=checksum,proto3" json:"checksum,omitempty"` // content checksum, as defined by package sdk/dona/digest
 	Form                ConfigSnapshot_Form    `protobuf:"varint,9,opt,name=form,proto3,enum=dona.v1.ConfigSnapshot_Form" json:"form,omitempty"`
 	BaseVersion         uint64                 `protobuf:"varint,10,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`               // DELTA: applies to this version only
 	RemovedEndpoints    []string               `protobuf:"bytes,11,rep,name=removed_endpoints,json=removedEndpoints,proto3" json:"removed_endpoints,omitempty"` // DELTA: endpoint ids
 	RemovedFlags        []string               `protobuf:"bytes,12,rep,name=removed_flags,json=removedFlags,proto3" json:"removed_flags,omitempty"`             // DELTA: flag keys
 	QuarantinedVariants []string               `protobuf:"bytes,13,rep,name=quarantined_variants,json=quarantinedVariants,proto3" json:"quarantined_variants,omitempty"`
-	// DELTA: which of these replace the held ones, also when they are empty.
+	// DELTA: the parts that replace the client's current values, even when empty.
 	Replaced      []ConfigSnapshot_Section `protobuf:"varint,14,rep,packed,name=replaced,proto3,enum=dona.v1.ConfigSnapshot_Section" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1364,9 +1364,10 @@ type VariantWeight struct {
 	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; a list sums to 100 or is empty
 	// The fields below refine the split. They are outside checksum format 1, and a
 	// client that ignores them never gives a canary more than its share.
-	BasisPoints   uint32 `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
-	Salt          string `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                   // first entry only: bucket by "@weights/<service>/<salt>"
-	Standby       bool   `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                            // serves a request that no variant with weight can serve
+	BasisPoints   uint32 `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`       // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
+	Salt          string `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                         // first entry only: bucket by "@weights/<service>/<salt>"
+	Standby       bool   `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                  // serves a request that no variant with weight can serve
+	UnderAnalysis bool   `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"` // a canary: do not eject its endpoints, which would hide their failures
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1432,6 +1433,13 @@ func (x *VariantWeight) GetSalt() string {
 func (x *VariantWeight) GetStandby() bool {
 	if x != nil {
 		return x.Standby
+	}
+	return false
+}
+
+func (x *VariantWeight) GetUnderAnalysis() bool {
+	if x != nil {
+		return x.UnderAnalysis
 	}
 	return false
 }
@@ -1556,7 +1564,8 @@ func (x *VariantShare) GetBasisPoints() uint32 {
 	return 0
 }
 
-// Which regions may serve this service. Checked first, never relaxed later.
+// The regions that may serve this service. Evaluated first and never relaxed by later
+// steps.
 type ResidencyPolicy struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	AllowedRegions []string               `protobuf:"bytes,1,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // empty = any
@@ -1613,8 +1622,8 @@ type FlagRule struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Flag            string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
 	Service         string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	Targeting       []*TargetingRule       `protobuf:"bytes,3,rep,name=targeting,proto3" json:"targeting,omitempty"`                                  // in order, first hit wins
-	RolloutPercent  uint32                 `protobuf:"varint,4,opt,name=rollout_percent,json=rolloutPercent,proto3" json:"rollout_percent,omitempty"` // 0..100 of what is left
+	Targeting       []*TargetingRule       `protobuf:"bytes,3,rep,name=targeting,proto3" json:"targeting,omitempty"`                                  // evaluated in order; the first match wins
+	RolloutPercent  uint32                 `protobuf:"varint,4,opt,name=rollout_percent,json=rolloutPercent,proto3" json:"rollout_percent,omitempty"` // 0..100, of the units that match no targeting rule
 	RolloutVariant  string                 `protobuf:"bytes,5,opt,name=rollout_variant,json=rolloutVariant,proto3" json:"rollout_variant,omitempty"`
 	Disabled        bool                   `protobuf:"varint,6,opt,name=disabled,proto3" json:"disabled,omitempty"`
 	Version         uint64                 `protobuf:"varint,8,opt,name=version,proto3" json:"version,omitempty"`                                        // set by the host: revision of the last change
@@ -1717,15 +1726,15 @@ func (x *FlagRule) GetRolloutFraction() uint32 {
 	return 0
 }
 
-// A rule compares one attribute of a request with its values. A request without the
-// attribute matches no rule, NOT_IN included. An attribute of a type that the operator
-// does not take matches nothing and is counted as an error by the client. A flag with a
-// rule that a client cannot follow gives no variant there (REASON_ERROR).
+// A rule compares one request attribute with its values. A request without the
+// attribute matches no rule, including NOT_IN. An attribute whose type the operator
+// does not support never matches, and the client counts an error. If a client cannot
+// evaluate a rule, the flag returns no variant on that client (REASON_ERROR).
 type TargetingRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attribute     string                 `protobuf:"bytes,1,opt,name=attribute,proto3" json:"attribute,omitempty"`
 	Operator      TargetingRule_Operator `protobuf:"varint,2,opt,name=operator,proto3,enum=dona.v1.TargetingRule_Operator" json:"operator,omitempty"`
-	Values        []string               `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"` // any of
+	Values        []string               `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"` // any value may match
 	Variant       string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1855,7 +1864,7 @@ type StatsBatch struct {
 	Exposures  []*Exposure            `protobuf:"bytes,2,rep,name=exposures,proto3" json:"exposures,omitempty"`
 	Audits     []*AuditEvent          `protobuf:"bytes,3,rep,name=audits,proto3" json:"audits,omitempty"`
 	ReporterId string                 `protobuf:"bytes,4,opt,name=reporter_id,json=reporterId,proto3" json:"reporter_id,omitempty"`
-	Sequence   uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"` // from 1 per reporter_id; 0 = unfenced, calls only
+	Sequence   uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 per reporter_id; 0 = no deduplication, and the batch may contain only calls
 	Applied    []*AppliedConfig       `protobuf:"bytes,6,rep,name=applied,proto3" json:"applied,omitempty"`
 	// Calls that the caller cancelled while waiting for the endpoint. latency_us is
 	// how long it had been waiting; success is ignored.
@@ -2040,7 +2049,7 @@ type CallOutcome struct {
 	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"` // gRPC or HTTP status, as text
 	CallerService string                 `protobuf:"bytes,8,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,9,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
-	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"` // identical outcomes folded into one; 0 = 1
+	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"` // number of identical outcomes aggregated; 0 = 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2248,7 +2257,7 @@ type AuditEvent struct {
 	RuleId         string                 `protobuf:"bytes,7,opt,name=rule_id,json=ruleId,proto3" json:"rule_id,omitempty"`
 	RequestId      string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ConfigVersion  uint64                 `protobuf:"varint,9,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
-	Count          uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"` // identical decisions folded into one; 0 = 1
+	Count          uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"` // number of identical decisions aggregated; 0 = 1
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2483,7 +2492,7 @@ type StartRolloutRequest struct {
 	MaxErrorPercent         uint32                 `protobuf:"varint,6,opt,name=max_error_percent,json=maxErrorPercent,proto3" json:"max_error_percent,omitempty"`
 	MinRequests             uint32                 `protobuf:"varint,7,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"`
 	Analysis                []*AnalysisQuery       `protobuf:"bytes,8,rep,name=analysis,proto3" json:"analysis,omitempty"`
-	Supersede               bool                   `protobuf:"varint,9,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                               // replace a live rollout of this service
+	Supersede               bool                   `protobuf:"varint,9,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                               // replace the service's active rollout
 	Retry                   bool                   `protobuf:"varint,10,opt,name=retry,proto3" json:"retry,omitempty"`                                                                      // allow a variant that was rolled back before
 	Schedule                []*RolloutStep         `protobuf:"bytes,11,rep,name=schedule,proto3" json:"schedule,omitempty"`                                                                 // instead of steps
 	MaxErrorFraction        uint32                 `protobuf:"varint,12,opt,name=max_error_fraction,json=maxErrorFraction,proto3" json:"max_error_fraction,omitempty"`                      // 0..99 hundredths of a percent added to max_error_percent
@@ -2764,7 +2773,7 @@ type AnalysisQuery struct {
 	TimeoutMs           uint32                 `protobuf:"varint,7,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // 0 = 3000
 	MinValue            float64                `protobuf:"fixed64,8,opt,name=min_value,json=minValue,proto3" json:"min_value,omitempty"`   // breach when result < min_value, if has_min_value
 	HasMinValue         bool                   `protobuf:"varint,9,opt,name=has_min_value,json=hasMinValue,proto3" json:"has_min_value,omitempty"`
-	NoMaxValue          bool                   `protobuf:"varint,10,opt,name=no_max_value,json=noMaxValue,proto3" json:"no_max_value,omitempty"`                            // only the lower bound counts
+	NoMaxValue          bool                   `protobuf:"varint,10,opt,name=no_max_value,json=noMaxValue,proto3" json:"no_max_value,omitempty"`                            // only the lower bound applies
 	InitialDelaySeconds uint32                 `protobuf:"varint,11,opt,name=initial_delay_seconds,json=initialDelaySeconds,proto3" json:"initial_delay_seconds,omitempty"` // not evaluated for this long after its first step starts
 	FailureLimit        uint32                 `protobuf:"varint,12,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`                        // breaching measurements tolerated per step
 	SkipSteps           uint32                 `protobuf:"varint,13,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`                                 // number of leading steps in which the query does not apply
@@ -2975,7 +2984,7 @@ type RolloutStatus struct {
 	Reason           string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // human-readable explanation of the state
 	Analysis         []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
 	DwellMs          uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // time elapsed in this step
-	RequestsNeeded   uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // until min_requests; 0 = enough
+	RequestsNeeded   uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // requests still required to reach min_requests; 0 = reached
 	Steps            []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
 	Id               string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
 	Schedule         []*RolloutStep         `protobuf:"bytes,16,rep,name=schedule,proto3" json:"schedule,omitempty"` // set if the request had one; steps and step_percent are then rounded down
@@ -3189,7 +3198,7 @@ type AnalysisResult struct {
 	Detail         string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
 	CheckedUnix    int64                  `protobuf:"varint,5,opt,name=checked_unix,json=checkedUnix,proto3" json:"checked_unix,omitempty"`
 	Provider       string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
-	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of what the provider measured
+	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -4195,7 +4204,7 @@ type StatusReply struct {
 	AuditSequence uint64                 `protobuf:"varint,9,opt,name=audit_sequence,json=auditSequence,proto3" json:"audit_sequence,omitempty"`
 	Exposures     []*ExposureCount       `protobuf:"bytes,10,rep,name=exposures,proto3" json:"exposures,omitempty"` // rolling window
 	Policy        *ServicePolicy         `protobuf:"bytes,11,opt,name=policy,proto3" json:"policy,omitempty"`
-	PlanNote      string                 `protobuf:"bytes,12,opt,name=plan_note,json=planNote,proto3" json:"plan_note,omitempty"` // why this plan: accepted, last good, fallback
+	PlanNote      string                 `protobuf:"bytes,12,opt,name=plan_note,json=planNote,proto3" json:"plan_note,omitempty"` // why this plan is in use: accepted, last good, fallback
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4335,7 +4344,7 @@ type CheckStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoints     []*EndpointHealth      `protobuf:"bytes,1,rep,name=endpoints,proto3" json:"endpoints,omitempty"`                            // by id, including ejected endpoints
 	Alarm         string                 `protobuf:"bytes,2,opt,name=alarm,proto3" json:"alarm,omitempty"`                                    // why endpoints that failed stay in the snapshot; empty = no alarm
-	LiveCheckers  uint32                 `protobuf:"varint,3,opt,name=live_checkers,json=liveCheckers,proto3" json:"live_checkers,omitempty"` // that can run the probe
+	LiveCheckers  uint32                 `protobuf:"varint,3,opt,name=live_checkers,json=liveCheckers,proto3" json:"live_checkers,omitempty"` // live checkers that can run the probe
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4396,10 +4405,10 @@ type EndpointHealth struct {
 	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
 	State         EndpointHealth_State   `protobuf:"varint,2,opt,name=state,proto3,enum=dona.v1.EndpointHealth_State" json:"state,omitempty"`
 	Out           bool                   `protobuf:"varint,3,opt,name=out,proto3" json:"out,omitempty"`                                            // ejected from the snapshot
-	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                       // what the newest check saw
-	CheckedUnixMs int64                  `protobuf:"varint,5,opt,name=checked_unix_ms,json=checkedUnixMs,proto3" json:"checked_unix_ms,omitempty"` // when, by the store's clock; 0 = never
-	FailingUnixMs int64                  `protobuf:"varint,6,opt,name=failing_unix_ms,json=failingUnixMs,proto3" json:"failing_unix_ms,omitempty"` // first failure of the present run; 0 = not failing
-	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`                                  // in a row
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                       // result of the latest check
+	CheckedUnixMs int64                  `protobuf:"varint,5,opt,name=checked_unix_ms,json=checkedUnixMs,proto3" json:"checked_unix_ms,omitempty"` // time of the latest check, by the store's clock; 0 = never
+	FailingUnixMs int64                  `protobuf:"varint,6,opt,name=failing_unix_ms,json=failingUnixMs,proto3" json:"failing_unix_ms,omitempty"` // time of the first consecutive failure; 0 = not failing
+	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`                                  // consecutive failures
 	Address       string                 `protobuf:"bytes,8,opt,name=address,proto3" json:"address,omitempty"`
 	Variant       string                 `protobuf:"bytes,9,opt,name=variant,proto3" json:"variant,omitempty"`
 	Region        string                 `protobuf:"bytes,10,opt,name=region,proto3" json:"region,omitempty"`
@@ -5217,7 +5226,7 @@ func (x *ListServicesReply) GetServices() []string {
 
 type AttestationRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                          // or "@host", "@pool" for their chains
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                          // a service name, or "@host" or "@pool" for those audit chains
 	FromUnix      int64                  `protobuf:"varint,2,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"`       // 0 = beginning of the log
 	ToUnix        int64                  `protobuf:"varint,3,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`             // 0 = now
 	Nonce         string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                              // echoed in the report
@@ -5302,7 +5311,7 @@ func (x *AttestationRequest) GetMaxEntries() uint32 {
 type AttestationReply struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	ReportJson         []byte                 `protobuf:"bytes,1,opt,name=report_json,json=reportJson,proto3" json:"report_json,omitempty"`
-	Signature          []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`                                                 // ed25519 over exactly report_json
+	Signature          []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`                                                 // Ed25519 signature over the exact bytes of report_json
 	SignerPublicKeyPem []byte                 `protobuf:"bytes,3,opt,name=signer_public_key_pem,json=signerPublicKeyPem,proto3" json:"signer_public_key_pem,omitempty"` // SPKI; a verifier pins its own copy
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -5442,13 +5451,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x92\x01\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xb9\x01\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
 	"\fbasis_points\x18\x03 \x01(\rR\vbasisPoints\x12\x12\n" +
 	"\x04salt\x18\x04 \x01(\tR\x04salt\x12\x18\n" +
-	"\astandby\x18\x05 \x01(\bR\astandby\"\x8a\x01\n" +
+	"\astandby\x18\x05 \x01(\bR\astandby\x12%\n" +
+	"\x0eunder_analysis\x18\x06 \x01(\bR\runderAnalysis\"\x8a\x01\n" +
 	"\x11SetWeightsRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12\x14\n" +

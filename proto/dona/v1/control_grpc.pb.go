@@ -351,24 +351,26 @@ type ControlPlaneClient interface {
 	//
 	// Audit: none.
 	ListReleases(ctx context.Context, in *ListReleasesRequest, opts ...grpc.CallOption) (*ListReleasesReply, error)
-	// The hash-chained audit log of one service over a time range, and a
-	// signature over exactly the report's bytes: the smallest run of entries without
-	// gaps that holds all of the range. What does not fit follows from the report's
-	// next_seq on.
+	// Returns a report of one service's hash-chained audit log over a time range, and a
+	// signature over the report's exact bytes. The report contains the smallest
+	// contiguous sequence of entries that covers the range. If they do not all fit,
+	// continue from the report's next_seq.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a bad service or nonce; a time that is negative or too large;
-	//     from_unix after to_unix, or beside from_seq; more than 20,000 max_entries.
-	//   - NOT_FOUND: there is no such service.
-	//   - FAILED_PRECONDITION: from_seq is more than one after the newest entry, or has
-	//     moved to segment files; reason `audit`: the log is damaged, which is not signed.
-	//   - UNAVAILABLE: reason `audit`: a fail-over took entries back meanwhile, or the
-	//     store takes nothing.
+	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
+	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
+	//     exceeds 20,000.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or has been
+	//     archived to segment files; reason `audit`: the log is corrupt, so the host does
+	//     not sign it.
+	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
+	//     the store is not accepting writes.
 	//
-	// Durability: hard, of all that the report is about.
+	// Durability: durable, including every entry that the report covers.
 	//
-	// Audit: `attestation.issued`; none where from_seq goes on and the newest entry is
-	// one of the same caller.
+	// Audit: `attestation.issued`, unless the request continues with from_seq and the
+	// newest entry already records an attestation for the same caller.
 	GetAttestation(ctx context.Context, in *AttestationRequest, opts ...grpc.CallOption) (*AttestationReply, error)
 }
 
@@ -929,24 +931,26 @@ type ControlPlaneServer interface {
 	//
 	// Audit: none.
 	ListReleases(context.Context, *ListReleasesRequest) (*ListReleasesReply, error)
-	// The hash-chained audit log of one service over a time range, and a
-	// signature over exactly the report's bytes: the smallest run of entries without
-	// gaps that holds all of the range. What does not fit follows from the report's
-	// next_seq on.
+	// Returns a report of one service's hash-chained audit log over a time range, and a
+	// signature over the report's exact bytes. The report contains the smallest
+	// contiguous sequence of entries that covers the range. If they do not all fit,
+	// continue from the report's next_seq.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a bad service or nonce; a time that is negative or too large;
-	//     from_unix after to_unix, or beside from_seq; more than 20,000 max_entries.
-	//   - NOT_FOUND: there is no such service.
-	//   - FAILED_PRECONDITION: from_seq is more than one after the newest entry, or has
-	//     moved to segment files; reason `audit`: the log is damaged, which is not signed.
-	//   - UNAVAILABLE: reason `audit`: a fail-over took entries back meanwhile, or the
-	//     store takes nothing.
+	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
+	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
+	//     exceeds 20,000.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or has been
+	//     archived to segment files; reason `audit`: the log is corrupt, so the host does
+	//     not sign it.
+	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
+	//     the store is not accepting writes.
 	//
-	// Durability: hard, of all that the report is about.
+	// Durability: durable, including every entry that the report covers.
 	//
-	// Audit: `attestation.issued`; none where from_seq goes on and the newest entry is
-	// one of the same caller.
+	// Audit: `attestation.issued`, unless the request continues with from_seq and the
+	// newest entry already records an attestation for the same caller.
 	GetAttestation(context.Context, *AttestationRequest) (*AttestationReply, error)
 	mustEmbedUnimplementedControlPlaneServer()
 }

@@ -28,7 +28,7 @@ const (
 	RolloverCARequest_STEP_PREPARE     RolloverCARequest_Step = 1
 	RolloverCARequest_STEP_ACTIVATE    RolloverCARequest_Step = 2
 	RolloverCARequest_STEP_RETIRE      RolloverCARequest_Step = 3
-	RolloverCARequest_STEP_DROP        RolloverCARequest_Step = 4 // the prepared one, which has signed nothing
+	RolloverCARequest_STEP_DROP        RolloverCARequest_Step = 4 // discard the prepared CA, which has not signed anything
 )
 
 // Enum value maps for RolloverCARequest_Step.
@@ -218,7 +218,7 @@ type PluginStatus struct {
 	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Generation    uint64                 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
 	Pid           int32                  `protobuf:"varint,8,opt,name=pid,proto3" json:"pid,omitempty"`
-	Digest        string                 `protobuf:"bytes,9,opt,name=digest,proto3" json:"digest,omitempty"` // sha256:<hex> of what runs
+	Digest        string                 `protobuf:"bytes,9,opt,name=digest,proto3" json:"digest,omitempty"` // sha256:<hex> of the running executable
 	Starts        uint64                 `protobuf:"varint,10,opt,name=starts,proto3" json:"starts,omitempty"`
 	Exits         uint64                 `protobuf:"varint,11,opt,name=exits,proto3" json:"exits,omitempty"`
 	Instances     uint32                 `protobuf:"varint,12,opt,name=instances,proto3" json:"instances,omitempty"`
@@ -918,7 +918,7 @@ func (x *BackupChunk) GetDigest() string {
 
 type CreateTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // or path; exactly one
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // set exactly one of service and path
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`       // "<environment>/worker/<id>", "<environment>/checker/<id>", "admin/<name>"
 	TtlSeconds    uint32                 `protobuf:"varint,3,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	Uses          uint32                 `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"` // 0 = 1

@@ -36,8 +36,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// The host itself: plugins, store, tokens, trust. Roles: admin only. It answers
-// also while the host waits for its store.
+// Manages the host's plugins, store, tokens and CA. Requires the admin role. Available
+// even while the host is waiting for its store.
 type HostAdminClient interface {
 	// Lists this host's plugins with their state, process, and start and exit counts.
 	//
@@ -302,8 +302,8 @@ func (c *hostAdminClient) RolloverCA(ctx context.Context, in *RolloverCARequest,
 // All implementations must embed UnimplementedHostAdminServer
 // for forward compatibility.
 //
-// The host itself: plugins, store, tokens, trust. Roles: admin only. It answers
-// also while the host waits for its store.
+// Manages the host's plugins, store, tokens and CA. Requires the admin role. Available
+// even while the host is waiting for its store.
 type HostAdminServer interface {
 	// Lists this host's plugins with their state, process, and start and exit counts.
 	//

@@ -27,9 +27,9 @@ type IssueSvidRequest struct {
 	// Becomes spiffe://<trust-domain>/svc/<service>. Workers and checkers use
 	// `path` instead.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// PEM PKCS#10. When set, the key never leaves the workload and key_pem is
-	// empty in the response. When empty, the host makes the key pair; that mode
-	// is off unless the configuration allows it.
+	// PEM PKCS#10. When set, the key never leaves the workload and key_pem is empty in
+	// the response. When empty, the host generates the key pair; this mode must be
+	// enabled in the configuration.
 	CsrPem []byte `protobuf:"bytes,3,opt,name=csr_pem,json=csrPem,proto3" json:"csr_pem,omitempty"`
 	// Other identities the token may grant: "<environment>/worker/<id>",
 	// "<environment>/checker/<id>", "admin/<name>". Exclusive with service.

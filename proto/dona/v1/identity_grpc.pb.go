@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// X.509-SVID issuance. On the bootstrap listener a token is required; on the
-// mTLS listener the peer's own SVID stands for it, for the same service only.
+// Issues X.509-SVIDs. The bootstrap listener requires a token. On the mTLS listener the
+// caller's SVID replaces the token, for the same service only.
 type IdentityClient interface {
 	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
 	// the bootstrap listener it redeems a token and needs no role; the rate limit there is
@@ -70,8 +70,8 @@ func (c *identityClient) IssueSvid(ctx context.Context, in *IssueSvidRequest, op
 // All implementations must embed UnimplementedIdentityServer
 // for forward compatibility.
 //
-// X.509-SVID issuance. On the bootstrap listener a token is required; on the
-// mTLS listener the peer's own SVID stands for it, for the same service only.
+// Issues X.509-SVIDs. The bootstrap listener requires a token. On the mTLS listener the
+// caller's SVID replaces the token, for the same service only.
 type IdentityServer interface {
 	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
 	// the bootstrap listener it redeems a token and needs no role; the rate limit there is

@@ -28,9 +28,9 @@ const (
 	Algorithm_ALGORITHM_ROUND_ROBIN       Algorithm = 1 // smooth weighted
 	Algorithm_ALGORITHM_RANDOM            Algorithm = 2 // weighted, alias table
 	Algorithm_ALGORITHM_LEAST_CONNECTIONS Algorithm = 3 // weighted power of `choices`
-	Algorithm_ALGORITHM_TIERED            Algorithm = 4 // priority groups; round robin inside one
+	Algorithm_ALGORITHM_TIERED            Algorithm = 4 // priority groups; round robin within a group
 	Algorithm_ALGORITHM_CONSISTENT_HASH   Algorithm = 5 // bounded load
-	Algorithm_ALGORITHM_PEAK_EWMA         Algorithm = 6 // latency times active, power of `choices`
+	Algorithm_ALGORITHM_PEAK_EWMA         Algorithm = 6 // latency multiplied by active requests, power of `choices`
 )
 
 // Enum value maps for Algorithm.
@@ -143,20 +143,20 @@ func (HashPolicy_Source) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_plan_proto_rawDescGZIP(), []int{1, 0}
 }
 
-// What a strategy plugin compiled. Clients and gateways execute it in process:
-// no request ever waits for a plugin.
+// A load-balancing plan compiled by a strategy plugin. Clients and gateways execute it
+// in process, so requests never wait for a plugin.
 type Plan struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Strategy   string                 `protobuf:"bytes,1,opt,name=strategy,proto3" json:"strategy,omitempty"`      // plugin that produced it
-	Generation uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // rises with each accepted plan of one scope; not part of the checksum
+	Generation uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // increases with each accepted plan in a scope; not part of the checksum
 	Algorithm  Algorithm              `protobuf:"varint,3,opt,name=algorithm,proto3,enum=dona.v1.Algorithm" json:"algorithm,omitempty"`
-	// Relative weight per candidate id where the plan differs from the candidate's
-	// own: one not named keeps its lb_weight (egress: its capacity); 0 takes none.
+	// Relative weight overrides by candidate ID. An unlisted candidate keeps its
+	// lb_weight (egress: its capacity); a candidate with weight 0 receives no traffic.
 	Weights map[string]uint32 `protobuf:"bytes,4,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Share per group (a zone, an upstream); a group's share is divided among its
-	// candidates by their weights. Empty = groups do not matter.
+	// Traffic share per group (zone or upstream), divided among the group's candidates by
+	// weight. Empty = groups are ignored.
 	GroupWeights map[string]uint32 `protobuf:"bytes,5,rep,name=group_weights,json=groupWeights,proto3" json:"group_weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// TIERED: the lowest tier with capacity is used; a group not named is tier 0.
+	// TIERED: the lowest tier with capacity is used; an unlisted group is in tier 0.
 	GroupTiers     map[string]uint32 `protobuf:"bytes,6,rep,name=group_tiers,json=groupTiers,proto3" json:"group_tiers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Hash           *HashPolicy       `protobuf:"bytes,7,opt,name=hash,proto3" json:"hash,omitempty"`                                              // CONSISTENT_HASH
 	Choices        uint32            `protobuf:"varint,8,opt,name=choices,proto3" json:"choices,omitempty"`                                       // LEAST_CONNECTIONS, PEAK_EWMA: candidates compared; 0 = 2

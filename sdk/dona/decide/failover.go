@@ -99,3 +99,8 @@ func (p *Program) VariantSize(i int32) int {
 	}
 	return 0
 }
+
+// UnderAnalysis reports whether an endpoint belongs to the canary of a running rollout.
+func (p *Program) UnderAnalysis(i int32) bool {
+	return p.canary != "" && p.endpoints[i].Variant == p.canary
+}

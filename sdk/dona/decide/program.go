@@ -31,6 +31,7 @@ type Program struct {
 	valueFilter uint64            // the filterBit of each
 	weights     []weight
 	weightsKey  string
+	canary      string          // the variant that a rollout is analysing
 	fractional  bool            // weights are in basis points
 	routed      map[string]bool // by variant; see Withdrawn
 	keys        *bucket.Table   // weights first, then flags
@@ -188,6 +189,9 @@ func (c *compiler) weights(s *donav1.ConfigSnapshot) error {
 		share := w.GetWeight()
 		if c.p.fractional {
 			share = w.GetBasisPoints()
+		}
+		if w.GetUnderAnalysis() {
+			c.p.canary = w.GetVariant()
 		}
 		c.p.weights = append(c.p.weights, weight{name: w.GetVariant(), variant: c.variant(w.GetVariant()), weight: share, standby: w.GetStandby()})
 	}

@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -137,7 +138,9 @@ type backend struct {
 
 var errNotFound = status.Error(codes.NotFound, "not found")
 
-func (t *trial) serve(variant string, f fault) *backend {
+// serve starts an endpoint whose ID is VARIANT or VARIANT-SUFFIX.
+func (t *trial) serve(id string, f fault) *backend {
+	variant, _, _ := strings.Cut(id, "-")
 	b := &backend{fault: f}
 	rpc := grpc.NewServer(grpc.UnknownServiceHandler(b.serveGRPC))
 	b.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -170,7 +173,7 @@ func (t *trial) serve(variant string, f fault) *backend {
 		}
 		return conn, err
 	}))
-	registration, err := client.Register(t.ctx, dona.OwnEndpoint{Service: t.service, ID: variant, Variant: variant, Address: listener.Addr().String()})
+	registration, err := client.Register(t.ctx, dona.OwnEndpoint{Service: t.service, ID: id, Variant: variant, Address: listener.Addr().String()})
 	t.must(err)
 	t.must(registration.Wait(t.ctx))
 	b.disconnect = disconnect

@@ -67,6 +67,7 @@ var scenarios = []scenario{
 	{name: "errors", rollback: "gate", canary: every(3, failing)},
 	{name: "errors, sequential gate", rollback: "fail", flags: "--gate sequential", canary: every(3, failing)},
 	{name: "errors, compared", rollback: "worse than stable", flags: "--compare-stable", canary: every(2, failing)},
+	{name: "one bad replica", rollback: "fail", flags: "--gate sequential --max-error 15", before: func(t *trial) { t.serve("v2-b", failing) }},
 	{name: "not found", rollback: "gate", flags: "--failure-status 4xx,NOT_FOUND", canary: delayed(0, errNotFound)},
 	{name: "partial hang", rollback: "built-in", canary: every(2, hanging), timeout: 3 * time.Second},
 	{name: "total hang", rollback: "built-in", canary: hanging, timeout: 3 * time.Second},
