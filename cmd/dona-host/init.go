@@ -194,7 +194,7 @@ Now start the host:
 In another terminal, connect as the operator:
   export DONA_IDENTITY=%[8]s
   dona services
-  dona svid token create --service checkout     (creates a join token for a workload)
+  dona svid token create --service checkout     (creates a bootstrap token for a workload)
 
 Renew the identity with dona svid renew; each renewal is valid for identity.ttl (default
 one hour). If it expires, stop the host and run dona-host operator %[9]s --name %[5]s.

@@ -186,7 +186,7 @@ func (g *gateway) run(ctx context.Context) error {
 	case <-ctx.Done():
 	case err = <-served:
 	case err = <-fatal:
-		g.log.Error("the control plane rejected this worker; serving from the last snapshot until it expires", "error", err)
+		g.log.Error("the control plane rejected this worker; exiting once it has no valid snapshot", "error", err)
 		g.outlast(ctx)
 	}
 	g.leave()

@@ -78,7 +78,7 @@ func checkWatch(req *donav1.WatchConfigRequest) error {
 		}
 	}
 	if n := len(req.LastChecksum); n != 0 && n != 32 {
-		return refusal.Field("last_checksum", "has %d bytes: allowed are 32, or none", n)
+		return refusal.Field("last_checksum", "must be empty or 32 bytes, got %d", n)
 	}
 	if req.CallerService != "" {
 		if err := refusal.Check("caller_service", limits.Service(req.CallerService)); err != nil {

@@ -318,12 +318,12 @@ func (b *Broker) took(g group, was map[string]*statev1.Check, j Judgement) {
 		if c.GetHealth().GetOut() == m.Health.Out {
 			continue
 		}
-		direction := "back"
+		direction, event := "back", "target restored"
 		if m.Health.Out {
-			direction = "out"
+			direction, event = "out", "target ejected"
 		}
 		b.metrics.moves.WithLabelValues(direction).Inc()
-		b.log.Info("target ejected or restored", "plane", g.plane, "scope", g.scope, "target", m.ID, "to", direction,
+		b.log.Info(event, "plane", g.plane, "scope", g.scope, "target", m.ID, "to", direction,
 			"failures", m.Health.Failures, "seen", reason(c.GetSeen()))
 	}
 }

@@ -133,7 +133,7 @@ func Settings() []Setting {
 			Help: "listen address for the gRPC API",
 			set:  address(func(c *Config) *string { return &c.GRPCListen })},
 		{Key: "bootstrap.listen", Flag: "bootstrap-listen", Default: "127.0.0.1:7601",
-			Help: "listen address for exchanging join tokens for SVIDs; with --dev, disabled unless set",
+			Help: "listen address for exchanging bootstrap tokens for SVIDs; with --dev, disabled unless set",
 			set:  address(func(c *Config) *string { return &c.BootstrapListen })},
 		{Key: "bootstrap.reach", Flag: "bootstrap-reach", Default: "loopback",
 			Help: "loopback or plaintext-over-the-network (insecure: tokens can be intercepted)",

@@ -207,7 +207,7 @@ func (i *Issuer) named(service, path string) (ID, error) {
 		return ID{}, err
 	}
 	if id.Kind == Service {
-		return ID{}, refusal.Field("path", "refers to a service; use the service field instead")
+		return ID{}, refusal.Field("path", "refers to a service; set service (--service) instead")
 	}
 	return id, nil
 }

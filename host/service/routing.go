@@ -58,6 +58,9 @@ func (s *Snapshot) Warnings() (warnings []string) {
 			"%d variants (%s) receive traffic without analysis: start a rollout or set weights, and enable hold_new_variants in the policy",
 			len(names), strings.Join(names[:min(len(names), 8)], ", ")))
 	}
+	if allowed := c.GetResidency().GetAllowedRegions(); len(allowed) > 0 && len(serving) == 0 && len(c.Endpoints) > 0 {
+		warnings = append(warnings, "no endpoint can serve in the regions that the residency policy allows: "+strings.Join(allowed, ", "))
+	}
 	for _, w := range c.Weights {
 		switch {
 		case w.Weight > 0 && w.Standby:

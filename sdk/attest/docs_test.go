@@ -15,6 +15,9 @@ import (
 // TestDocumentedCheck runs the very commands of docs/attestation.md, on what is
 // honest and on what is not.
 func TestDocumentedCheck(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, tool := range []string{"openssl", "sed", "sha256sum"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skip("missing tool: " + tool)

@@ -52,6 +52,9 @@ func TestVector(t *testing.T) {
 // TestEveryChangedByte changes each byte of a report of 100 entries, by itself:
 // each change is found, and where it lies in an entry that entry is named.
 func TestEveryChangedByte(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	p := sign(honest(100))
 	verify(t, Options{}, p)

@@ -118,6 +118,9 @@ func median(needed []float64) float64 { return needed[len(needed)/2] }
 // TestSimulation is where the figures of the plugin's page come from. The seed
 // is fixed, so they are the same in every run.
 func TestSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	within := func(name string, got, least, most float64) {
 		t.Helper()
 		t.Logf("%s: %.4g", name, got)

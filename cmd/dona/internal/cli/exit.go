@@ -70,7 +70,7 @@ func (c *connection) refused(operation string, err error) error {
 		}
 		return failed("UNAVAILABLE", "%s; try again when the host is ready", msg)
 	case codes.Unimplemented:
-		return failed("UNIMPLEMENTED", "%s: the host at %s does not support this operation; it may be older than this CLI", operation, c.target)
+		return failed("UNIMPLEMENTED", "%s: the host at %s does not support this operation; check that this is its gRPC port and that it is not older than this CLI", operation, c.target)
 	}
 	return failed(codeName(st.Code()), "%s", msg)
 }

@@ -2,12 +2,14 @@ package cli
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -55,7 +57,7 @@ func (a *app) policySetCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable")
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable; replaces the residency rule, including its --rule-id")
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
@@ -153,6 +155,9 @@ func (a *app) showPolicy(c *connection, service string) error {
 	policy := reply.GetPolicy()
 	if policy == nil {
 		policy = &donav1.ServicePolicy{Residency: reply.GetConfig().GetResidency()}
+	}
+	for _, warning := range reply.GetWarnings() {
+		fmt.Fprintln(a.errOut, "dona: warning:", render.Clean(warning))
 	}
 	return a.answer(policy, func() []string { return a.style().Policy(reply) })
 }

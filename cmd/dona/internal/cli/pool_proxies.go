@@ -212,7 +212,7 @@ exit code is 1 if no line was imported.`,
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "proxy lifetime (default: the upstream's)")
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "proxy lifetime; 0 uses the upstream's")
 	return cmd
 }
 
@@ -229,8 +229,8 @@ func (a *app) poolExtractCommand() *cobra.Command {
 	var remaining time.Duration
 	cmd := &cobra.Command{
 		Use:   "extract --upstream U|--routing R",
-		Short: "Permanently remove proxies from the pool and print them with credentials",
-		Long: `Permanently remove proxies from the pool for your exclusive use, and print them with
+		Short: "Remove proxies from the pool and print them with credentials",
+		Long: `Remove proxies from the pool for your exclusive use, and print them with
 their credentials. This cannot be undone. --key makes retries safe: the same key returns
 the same result for 24 hours. Without --key, a key is generated and included in errors.
 

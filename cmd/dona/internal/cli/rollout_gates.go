@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -46,7 +48,7 @@ func (g *gateFlags) add(fl *pflag.FlagSet) {
 }
 
 // apply writes the flags into a request. Omitted flags leave the host's defaults.
-func (g *gateFlags) apply(r *donav1.StartRolloutRequest) error {
+func (g *gateFlags) apply(r *donav1.StartRolloutRequest, warnings io.Writer) error {
 	limit, err := parseShare(g.maxError)
 	if err != nil {
 		return usage("--max-error %v", err)
@@ -85,10 +87,10 @@ func (g *gateFlags) apply(r *donav1.StartRolloutRequest) error {
 			return usage("--%s must not be 0", n.flag)
 		}
 	}
-	return g.selectGate(r, float64(limit)/100)
+	return g.selectGate(r, float64(limit)/100, warnings)
 }
 
-func (g *gateFlags) selectGate(r *donav1.StartRolloutRequest, limit float64) error {
+func (g *gateFlags) selectGate(r *donav1.StartRolloutRequest, limit float64, warnings io.Writer) error {
 	i := slices.IndexFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return q.GetProvider() == sequentialGate })
 	switch {
 	case g.gate != thresholdGate && g.gate != sequentialGate:
@@ -101,7 +103,7 @@ func (g *gateFlags) selectGate(r *donav1.StartRolloutRequest, limit float64) err
 		return usage("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
 	case g.set.Changed("max-error"):
 		if own := r.Analysis[i].GetConfig().GetFields()["limit"]; own.GetNumberValue() > limit {
-			return usage("--max-error has no effect: check %s sets the higher config.limit %g", limits.Quote(r.Analysis[i].GetName()), own.GetNumberValue())
+			fmt.Fprintf(warnings, "dona: warning: --max-error has no effect: check %s sets config.limit to %g\n", limits.Quote(r.Analysis[i].GetName()), own.GetNumberValue())
 		}
 	}
 	return nil

@@ -109,7 +109,7 @@ func (f *startFlags) plan(a *app) (*donav1.StartRolloutRequest, error) {
 	if request.Analysis, err = f.queries.parse(a); err != nil {
 		return nil, err
 	}
-	if err := f.gates.apply(request); err != nil {
+	if err := f.gates.apply(request, a.errOut); err != nil {
 		return nil, err
 	}
 	return withPlainSteps(request), nil

@@ -1,12 +1,12 @@
 package cli_test
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"net"
 	"os"
 	"os/exec"
+	"reflect"
 	"strconv"
 	"strings"
 	"testing"
@@ -153,11 +153,11 @@ func saw(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(f.last)
 	ts.Check(err)
-	var got, want bytes.Buffer
-	ts.Check(json.Indent(&got, raw, "", "  "))
-	ts.Check(json.Indent(&want, bytes.TrimSpace([]byte(ts.ReadFile(args[0]))), "", "  "))
-	if got.String() != want.String() {
-		ts.Fatalf("the host saw\n%s\nwant\n%s", got.String(), want.String())
+	var got, want any
+	ts.Check(json.Unmarshal(raw, &got))
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile(args[0])), &want))
+	if !reflect.DeepEqual(got, want) {
+		ts.Fatalf("the host saw\n%s\nwant\n%s", raw, ts.ReadFile(args[0]))
 	}
 }
 

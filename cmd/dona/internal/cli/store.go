@@ -105,6 +105,9 @@ file. The exit code is 1 if a problem is found.`,
 				}); err != nil {
 					return err
 				}
+				if len(r.GetProblems()) > 0 && !cmd.Flags().Changed("trust-domain") && !a.json {
+					fmt.Fprintf(a.errOut, "dona: audit chains were verified for trust domain %s; if the host uses another, pass --trust-domain\n", domain)
+				}
 				return a.checked(r, "offline: "+where)
 			}
 			if cmd.Flags().Changed("trust-domain") {

@@ -25,8 +25,8 @@ import (
 const defaultBootstrap = "127.0.0.1:7601"
 
 func (a *app) svidCommand() *cobra.Command {
-	return group("svid", "Manage identities: join tokens, SVIDs, the CA and the Workload API",
-		group("token", "Create and revoke join tokens", a.tokenCreateCommand(), a.tokenRevokeCommand()),
+	return group("svid", "Manage identities: bootstrap tokens, SVIDs, the CA and the Workload API",
+		group("token", "Create and revoke bootstrap tokens", a.tokenCreateCommand(), a.tokenRevokeCommand()),
 		a.svidIssueCommand(), a.svidRenewCommand(), a.svidAgentCommand(),
 		group("ca", "Inspect and rotate the certificate authority (CA)", a.caStatusCommand(),
 			a.caStepCommand(donav1.RolloverCARequest_STEP_PREPARE, "prepare", "Create a new CA and add it to the trust bundle",
@@ -72,8 +72,8 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	var uses uint32
 	cmd := &cobra.Command{
 		Use:   "create (--service SERVICE | --path PATH) [--ttl D] [--uses N]",
-		Short: "Create a join token; it is shown only once",
-		Long: `Create a join token for one identity. It is shown only once; the host stores its hash.
+		Short: "Create a bootstrap token; it is shown only once",
+		Long: `Create a bootstrap token for one identity. It is shown only once; the host stores its hash.
 
   dona svid token create --service checkout --ttl 10m
   dona svid token create --path admin/alice`,
@@ -133,8 +133,8 @@ type tokenFlags struct{ text, file, bootstrap string }
 
 func (f *tokenFlags) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.text, "token", "", "join token (default $DONA_TOKEN); visible to other users in the process list")
-	fl.StringVar(&f.file, "token-file", "", "file containing the join token; re-read on each use")
+	fl.StringVar(&f.text, "token", "", "bootstrap token (default $DONA_TOKEN); visible to other users in the process list")
+	fl.StringVar(&f.file, "token-file", "", "file containing the bootstrap token; re-read on each use")
 	fl.StringVar(&f.bootstrap, "bootstrap", "", "address of the host's bootstrap listener (default $DONA_BOOTSTRAP, else "+defaultBootstrap+")")
 }
 
@@ -157,7 +157,11 @@ func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error)
 			if err != nil {
 				return "", configuration("--token-file %v", err)
 			}
-			return strings.TrimSpace(string(raw)), nil
+			token := strings.TrimSpace(string(raw))
+			if token == "" {
+				return "", configuration("--token-file %s is empty", f.file)
+			}
+			return token, nil
 		}, bootstrap, nil
 	case text != "":
 		return func(context.Context) (string, error) { return text, nil }, bootstrap, nil
@@ -171,8 +175,8 @@ func (a *app) svidIssueCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "issue --token TOKEN --out DIR",
-		Short: "Exchange a join token for an SVID",
-		Long: `Exchange one use of a join token for an SVID. The private key is generated locally and
+		Short: "Exchange a bootstrap token for an SVID",
+		Long: `Exchange one use of a bootstrap token for an SVID. The private key is generated locally and
 never sent. cert.pem, key.pem and bundle.pem are written with owner-only permissions.
 
   dona svid issue --token "$TOKEN" --out ./checkout-identity`,

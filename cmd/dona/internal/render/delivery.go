@@ -119,7 +119,7 @@ func (s Style) Shared(reply *donav1.StatusReply) []string {
 	if shared == nil {
 		return []string{"shared     with every workload"}
 	}
-	who := "with " + list(shared.GetConsumers(), "nobody")
+	who := "with " + list(shared.GetConsumers(), "no service")
 	if slices.Contains(shared.GetConsumers(), "*") {
 		who = "with every workload"
 	}

@@ -32,7 +32,7 @@ func readComments(text string) (comments, error) {
 				above = append(above, beside)
 			}
 			// An RPC comment may introduce its errors with either label.
-			all[strings.Join(append(append([]string{pkg}, within...), name), ".")] = strings.ReplaceAll(strings.Join(above, "\n"), "\nRefuses:", "\nErrors:")
+			all[strings.Join(append(append([]string{pkg}, within...), name), ".")] = strings.Join(above, "\n")
 			above = nil
 		}
 		switch {
