@@ -115,6 +115,7 @@ type Pick struct {
 	load    *plan.Load
 	ended   func(Outcome, bool) // of the observer, or nil
 	index   int32
+	_       [12]byte // a multiple of 16 bytes is copied without overlapping moves, which stall
 }
 
 // Outcome says how a call went.

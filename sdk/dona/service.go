@@ -74,42 +74,50 @@ func (s *Service) Name() string { return s.name }
 // snapshot it fails with ErrNoData; see Ready. When nothing may or can serve, the
 // error is a *DeniedError or *UnavailableError and the Pick holds the Decision.
 func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) {
-	// A Pick is large: it is filled in where the caller gets it.
+	// Request and Pick are large. This wrapper is inlined, which saves copying them.
+	err = s.pickInto(ctx, &req, &pick)
+	return
+}
+
+func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error {
 	if err := ctx.Err(); err != nil {
-		return pick, err
+		return err
 	}
 	st := s.current.Load()
 	if st == nil {
-		return pick, s.noData()
+		return s.noData()
 	}
 	p := st.program
 	var res decide.Result
-	p.DecideInto(&req, &res)
-	if res.Err == nil && !s.acquire(st, &req, &res) {
-		return s.Pick(ctx, req)
+	p.DecideInto(req, &res)
+	// The caller copies the Pick with wide loads, which stall on recent narrow stores.
+	// So it is filled in first, and the atomic operations below flush those stores.
+	d := &pick.Decision
+	d.Kind, d.Reason, d.ConfigVersion, d.Stale = res.Kind, res.Reason, p.Version(), st.stale
+	if res.Err == nil {
+		if !s.acquire(st, req, &res) {
+			return s.pickInto(ctx, req, pick)
+		}
+		pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
+		d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
+		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load
 	}
 	if res.TypeErrors != 0 {
 		s.attributeErrors.Add(uint64(res.TypeErrors))
 	}
-	d := &pick.Decision
-	d.Kind, d.Reason, d.ConfigVersion, d.Stale = res.Kind, res.Reason, p.Version(), st.stale
 	if res.View != nil && (req.Unit != "" || res.View.Constrained()) {
 		s.client.reporter.Decision(p, &res, req.Unit, req.ID)
 	}
 	if res.Err != nil {
 		if s.client.opts.observer != nil {
-			s.observe(ctx, p, res, req.Unit, pick)
+			s.observe(ctx, p, res, req.Unit, *pick)
 		}
-		return pick, res.Err
+		return res.Err
 	}
-	pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
-	d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
-	pick.service, pick.program, pick.index = s, p, res.Endpoint
-	pick.load = res.Load
 	if s.client.opts.observer != nil {
-		pick.ended = s.observe(ctx, p, res, req.Unit, pick)
+		pick.ended = s.observe(ctx, p, res, req.Unit, *pick)
 	}
-	return pick, nil
+	return nil
 }
 
 // acquire avoids ejected endpoints and counts the call as in flight. It fails if the
