@@ -60,6 +60,10 @@ func (e *OwnEndpoint) check() error {
 // defaultHeartbeat is the cadence until a host names one.
 const defaultHeartbeat = 5 * time.Second
 
+// maxRegisterBackoff brings an endpoint back within the 10 s for which a restarted
+// host keeps its lease, however long the outage was.
+const maxRegisterBackoff = 3 * time.Second
+
 // Registration announces an endpoint for as long as it is open: it beats at the
 // cadence that the host asks for and comes back by itself when a stream breaks.
 type Registration struct {
@@ -222,7 +226,7 @@ var errLeft = errors.New("deregistered")
 func (r *Registration) run(ctx context.Context) {
 	defer close(r.ended)
 	defer r.cancel()
-	retry := backoff.Backoff{Random: r.client.opts.random}
+	retry := backoff.Backoff{Random: r.client.opts.random, Max: maxRegisterBackoff}
 	for avoid := hosts.None; ; {
 		h := r.client.next(avoid)
 		err := r.stream(ctx, h, func() {

@@ -14,14 +14,17 @@ const (
 // It has one owner.
 type Backoff struct {
 	// Random returns a number in [0, 1).
-	Random  func() float64
+	Random func() float64
+	// Max lowers the longest wait, except after Longest; 0 = 30 s.
+	Max     time.Duration
+	slow    bool
 	tries   int
 	healthy bool
 }
 
 // Applied notes that the stream did what it is for: only that ends a series of
 // failures, a connection alone does not.
-func (b *Backoff) Applied() { b.tries, b.healthy = 0, true }
+func (b *Backoff) Applied() { b.tries, b.healthy, b.slow = 0, true, false }
 
 // Next returns how long to wait after a stream ended. The first retry after a
 // healthy stream is up to 0.5 s when a host is there to be asked, another one or the
@@ -37,6 +40,10 @@ func (b *Backoff) Next(hostThere bool) time.Duration {
 	case b.tries < 6:
 		limit = base << b.tries
 	}
+	if b.Max > 0 && !b.healthy && !b.slow {
+		limit = min(limit, b.Max)
+	}
+	b.slow = false
 	if !b.healthy {
 		b.tries++
 	}
@@ -45,4 +52,4 @@ func (b *Backoff) Next(hostThere bool) time.Duration {
 }
 
 // Longest makes the next waits as long as they get.
-func (b *Backoff) Longest() { b.tries, b.healthy = 6, false }
+func (b *Backoff) Longest() { b.tries, b.healthy, b.slow = 6, false, true }

@@ -48,3 +48,16 @@ func TestJitterIsFull(t *testing.T) {
 		t.Errorf("the shortest wait is %v, want 0", got)
 	}
 }
+
+func TestMax(t *testing.T) {
+	b := longest()
+	b.Max = 3 * time.Second
+	for range 10 {
+		if d := b.Next(false); d > b.Max {
+			t.Fatalf("waits %s", d)
+		}
+	}
+	if b.Longest(); b.Next(false) != 30*time.Second || b.Next(false) != b.Max {
+		t.Error("Longest must lift the limit for one wait")
+	}
+}

@@ -198,7 +198,8 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 			r.newID()
 			lose(err)
 			return true
-		case codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented, codes.FailedPrecondition:
+		// Unauthenticated is retried: the next connection has the renewed certificate.
+		case codes.InvalidArgument, codes.PermissionDenied, codes.Unimplemented, codes.FailedPrecondition:
 			lose(err)
 			return false
 		}

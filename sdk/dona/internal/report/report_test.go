@@ -399,3 +399,18 @@ func TestFailuresSurviveAFlood(t *testing.T) {
 		}
 	})
 }
+
+func TestReportSurvivesCertificateExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(&inbox{answer: func(n int) error {
+			if n == 0 {
+				return status.Error(codes.Unauthenticated, "the client certificate has expired")
+			}
+			return nil
+		}})
+		r.Outcome(program(t), 0, report.Outcome{})
+		if err := r.Close(t.Context()); err != nil || r.Stats().Reported != 1 {
+			t.Errorf("stats %+v, error %v", r.Stats(), err)
+		}
+	})
+}
