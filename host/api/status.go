@@ -71,7 +71,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if built, err = s.Plane.Build(tx, name, before); err != nil {
 			return err
 		}
-		reply.Config, reply.Warnings = built.Config, built.Warnings()
+		reply.Config, reply.Warnings = built.Config, built.Warnings(reply.Stats)
 		return nil
 	})
 	if err != nil {

@@ -84,7 +84,7 @@ func parsePath(domain, path string) (ID, error) {
 	}
 	for _, part := range parts {
 		if !validSegment(part) {
-			return ID{}, fmt.Errorf("has the invalid segment %s: segments may contain only A-Z, a-z, 0-9 and ._- and must not be . or ..", limits.QuoteOrEmpty(part))
+			return ID{}, fmt.Errorf("has the invalid segment %s: segments may contain only A-Z, a-z, 0-9 and ._- and must not be \".\" or \"..\"", limits.QuoteOrEmpty(part))
 		}
 	}
 	if id.Kind == Service {

@@ -55,6 +55,9 @@ func (s State) errorCheck(e Evidence, now time.Time) Check {
 	if streams := t.canaryOpen.streams(); c.Verdict == Missing && streams >= g.Needs(e.Counts) {
 		c = c.with(Pass, "%d open streams; %d of %d completed requests failed", streams, e.Counts.Errors, e.Counts.Requests)
 	}
+	if c.Verdict == Pass && s.interrupted {
+		c = c.with(Missing, "no requests reported since the control plane outage")
+	}
 	if c.Verdict == Missing {
 		return s.waiveAtZero(c)
 	}

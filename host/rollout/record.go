@@ -82,7 +82,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		unmeasured: millis(r.GetUnmeasuredMs()), stalled: millis(r.GetStalledMs()),
 		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
-		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(),
+		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 	}
 	switch {
@@ -107,7 +107,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.CanaryGoneSinceMs, r.CanaryGoneMs = toMS(n.GoneSince), uint64(n.Gone.Milliseconds())
 	r.Reason, r.Unverified = n.Reason, n.Unverified
 	r.UnmeasuredMs, r.StalledMs = uint64(n.unmeasured.Milliseconds()), uint64(n.stalled.Milliseconds())
-	r.AwaitingApproval, r.Approved = n.awaitingApproval, n.approved
+	r.AwaitingApproval, r.Approved, r.Interrupted = n.awaitingApproval, n.approved, n.interrupted
 	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()
 	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display

@@ -263,6 +263,17 @@ func TestIncompleteEvidence(t *testing.T) {
 		r.healthy(3)
 		r.want("HOLDING v2=25 v1=75")
 	})
+	withRig(t, "reports from before a host outage do not promote", func(r *rig) {
+		r.begin("steps:100")
+		r.healthy(8)
+		r.stop()
+		r.wait(35)
+		r.run1()
+		r.wait(20)
+		r.want("HOLDING v2=100")
+		r.healthy(2)
+		r.want(promoted)
+	})
 	withRig(t, "turning bad late", func(r *rig) {
 		r.begin("")
 		r.report("v2", 72_000, 0, r.snapshot().Version)
@@ -394,6 +405,14 @@ func TestTrafficGoesToAVariantThatServes(t *testing.T) {
 		r.up("v1", "eu")
 		r.wait(1)
 		r.want("ABORTED v1=100")
+	})
+	withRig(t, "rollback before the first step", func(r *rig) {
+		r.begin(`canary_variant:"v3"`)
+		r.do("PAUSE")
+		r.down("v1", "eu", session.Goodbye)
+		r.up("v3", "eu")
+		r.do("ROLLBACK")
+		r.want("HOLDING v3=100")
 	})
 	withRig(t, "rollback after promotion", func(r *rig) {
 		r.begin("")

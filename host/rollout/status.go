@@ -97,7 +97,7 @@ func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.A
 
 // bounded adds the bound to the line of a check that does not name it.
 func bounded(r *donav1.AnalysisResult, q Query) *donav1.AnalysisResult {
-	if bound := q.bound(); !strings.Contains(r.GetDetail(), bound) {
+	if bound := q.bound(); (q.HasMin || q.HasMax) && !strings.Contains(r.GetDetail(), bound) {
 		r.Detail = strings.TrimSpace(r.GetDetail() + " (bound: " + bound + ")")
 	}
 	return r
@@ -112,7 +112,7 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	case !s.Phase.Live() || s.Phase == Pending:
 		return s.Reason
 	case s.deferred != 0:
-		return fmt.Sprintf("%s; %s is deferred because %s %s", s.Reason, s.deferred, s.Plan.Stable, cmp.Or(e.stableProblem(), "was unavailable"))
+		return fmt.Sprintf("deferred because %s %s: %s", s.Plan.Stable, cmp.Or(e.stableProblem(), "was unavailable"), s.Reason)
 	case !s.inStep():
 		return s.Reason + "; no step has started"
 	}

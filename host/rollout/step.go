@@ -17,6 +17,9 @@ const (
 	goneBeats = 3
 	// restartBeats replaces goneBeats for a canary that left gracefully.
 	restartBeats = 24
+	// maxOutage is the longest gap between ticks after which earlier reports still
+	// describe the canary.
+	maxOutage = 10 * time.Second
 	// maxReason bounds the line that says what a rollout waits for, in bytes.
 	maxReason = 1 << 10
 )
@@ -40,6 +43,7 @@ type State struct {
 	unmeasured, stalled        time.Duration
 	awaitingApproval, approved bool
 	controlSplit, keepSplit    bool
+	interrupted                bool
 	deferred                   Phase
 	crashes                    uint32
 	fallback                   string
@@ -117,6 +121,8 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		return d
 	}
 	if s.inStep() && s.deferred == 0 {
+		s.interrupted = (s.interrupted || now.Sub(s.LastTick) > maxOutage) && e.Traffic.quiet()
+		d.Next.interrupted = s.interrupted
 		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
 		d.Checks = append(d.Checks, s.builtinChecks(e, now)...)
 	}
@@ -254,9 +260,8 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	if n.deferred == RolledBack {
 		to = RolledBack // an abort does not cancel the quarantine
 	}
-	exposed := n.inStep() || n.Phase == Promoted
 	// An operator can always end a rollout that has nothing left to serve with.
-	useful := n.fallback != "" && n.Phase.Live() || exposed && (e.Endpoints > 0 || e.Op == NoOp)
+	useful := n.Phase != Aborted && (e.Endpoints > 0 || n.fallback != "" || n.inStep() && e.Op == NoOp)
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.Traffic.stableFailing()

@@ -30,6 +30,11 @@ type Traffic struct {
 	canaryOpen, stableOpen openCalls
 }
 
+// quiet reports whether the canary has had no recent call and has no open stream.
+func (t Traffic) quiet() bool {
+	return t.Last10.Canary != nil && t.Last10.Canary.GetRequests() == 0 && t.canaryOpen.streams() == 0
+}
+
 func failures(h *statev1.Histogram) rate { return rate{h.GetErrors(), h.GetRequests()} }
 
 // counts returns the canary's counts for status and audit. They include late

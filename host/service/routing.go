@@ -49,7 +49,7 @@ func failOver(c *donav1.ConfigSnapshot) {
 }
 
 // Warnings describes routing in the snapshot that is probably unintended.
-func (s *Snapshot) Warnings() (warnings []string) {
+func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 	c := s.Config
 	serving := servingVariants(c)
 	if len(c.Weights) == 0 && len(serving) > 1 {
@@ -62,7 +62,12 @@ func (s *Snapshot) Warnings() (warnings []string) {
 		warnings = append(warnings, "no endpoint can serve in the regions that the residency policy allows: "+strings.Join(allowed, ", "))
 	}
 	for _, w := range c.Weights {
+		failing := slices.ContainsFunc(stats, func(v *donav1.VariantStats) bool {
+			return v.Variant == w.Variant && v.Requests >= fewCalls && v.Errors > v.Requests/2
+		})
 		switch {
+		case w.Weight > 0 && failing:
+			warnings = append(warnings, fmt.Sprintf("variant %s failed most requests in the last minute: to move its traffic, lift any quarantine and set the weights", w.Variant))
 		case w.Weight > 0 && w.Standby:
 			warnings = append(warnings, fmt.Sprintf("traffic has failed over to %s because no variant with weight has an eligible endpoint", w.Variant))
 		case w.Weight > 0 && !serving[w.Variant]:

@@ -38,7 +38,7 @@ func (a *attempt) wrap(resp *http.Response) {
 		a.upgraded.Store(true)
 		a.call.Established()
 	} else if strings.HasPrefix(kind, "text/event-stream") {
-		a.call.Established()
+		a.call.EventStream()
 	} else if a.body == http.NoBody {
 		a.end(flight.Completed, a.status) // callers often leave an empty body open
 		a.releaseContext()

@@ -42,6 +42,9 @@ type IngressConfig struct {
 	Rewrite func(*httputil.ProxyRequest)
 	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
 	Timeout time.Duration
+	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s.
+	// If an endpoint closes them first, a request sent at that moment can fail.
+	IdleTimeout time.Duration
 	// Failure classifies responses, as in TransportConfig.
 	Failure func(*http.Response) bool
 }

@@ -40,7 +40,9 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	if config != nil {
 		u.scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, service), nil
 	}
-	u.http1, u.http2 = ingressTransport(config, false), ingressTransport(config, true)
+	http1 := ingressTransport(config, false)
+	http1.IdleConnTimeout = cmp.Or(i.config.IdleTimeout, ingressIdleTimeout)
+	u.http1, u.http2 = http1, ingressTransport(config, true)
 	return u
 }
 

@@ -61,6 +61,7 @@ type Rollout struct {
 	StableRegions       []string                `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`       // where stable had endpoints at the start
 	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"` // the canary of a deferred rollback that this rollout replaced
 	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`       // as of the last tick, the gate last
+	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                               // no host was running for a while, and no recent canary call has been reported since
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -345,6 +346,13 @@ func (x *Rollout) GetBuiltinChecks() []*v1.AnalysisResult {
 		return x.BuiltinChecks
 	}
 	return nil
+}
+
+func (x *Rollout) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
 }
 
 type QueryFailures struct {
@@ -775,7 +783,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xb2\v\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xd4\v\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -821,7 +829,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0equery_failures\x18! \x03(\v2\x17.state.v1.QueryFailuresR\rqueryFailures\x12%\n" +
 	"\x0estable_regions\x18\" \x03(\tR\rstableRegions\x12)\n" +
 	"\x10fallback_variant\x18# \x01(\tR\x0ffallbackVariant\x12>\n" +
-	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\">\n" +
+	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\x12 \n" +
+	"\vinterrupted\x18% \x01(\bR\vinterrupted\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +

@@ -49,6 +49,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
 	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; 0 = no limit")
+	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection; must be shorter than the endpoint's keep-alive timeout")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
@@ -118,7 +119,7 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		if strings.HasPrefix(value, "-") {
 			return usage("--%s must not be negative, got %s", flag.Name, value)
 		}
-	case "client-timeout", "max-connections":
+	case "upstream-idle-timeout", "client-timeout", "max-connections":
 		if strings.HasPrefix(value, "-") || value == "0" || value == "0s" {
 			return usage("--%s must be positive, got %s", flag.Name, value)
 		}

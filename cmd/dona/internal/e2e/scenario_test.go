@@ -75,6 +75,7 @@ var scenarios = []scenario{
 	{name: "failures slower than the rollout", rollback: "gate", canary: every(3, delayed(12*time.Second, errInjected))},
 	{name: "stalled body", rollback: "built-in", canary: stalling, timeout: 3 * time.Second},
 	{name: "stalled body without a deadline", rollback: "unanswered", flags: "--hang-after 8s", canary: stalling},
+	{name: "silent streams", rollback: "built-in", steps: "50:8s,100", canary: stalling, timeout: 3 * time.Second, calls: []callKind{stream}},
 	{name: "closed port", rollback: "gate", before: func(t *trial) { t.canary.server.Close() }},
 	{name: "failed handshake", rollback: "gate", before: func(t *trial) { t.canary.rejectTLS.Store(true) }},
 	{name: "added latency", rollback: "latency", flags: "--max-latency 400ms", canary: delayed(time.Second, nil)},

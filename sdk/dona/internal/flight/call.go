@@ -79,6 +79,7 @@ type Call struct {
 	responded     bool
 	established   bool // a stream that has had its first response
 	unbounded     bool // the body has no declared length
+	silent        bool // an event stream that has sent only headers
 	draining      bool // the endpoint announced its shutdown during the call
 	ended         bool
 	aborted       error
@@ -117,7 +118,7 @@ func (c *Call) Blocked(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advance()
-	c.blocked = on
+	c.blocked, c.silent = on, c.silent && on
 }
 
 // Uploading records whether the transport is waiting for the request body.
@@ -153,6 +154,14 @@ func (c *Call) Established() {
 	if !c.established {
 		c.established, c.firstWait = true, c.waited
 	}
+}
+
+// EventStream is Established for a stream whose first event is still to come.
+func (c *Call) EventStream() {
+	c.Established()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.silent = true
 }
 
 // progressing reports whether the response body is arriving at its usual pace.
@@ -211,6 +220,8 @@ func (c *Call) classify(how Ending, status Status, t time.Duration) Result {
 		r.Class, r.Code = Failed, "reset"
 	case status.Failure:
 		r.Class = Failed
+	case c.silent && c.waiting() && c.aborted == nil && (how == Cancelled || how == Expired):
+		r.Class, r.Latency = Abandoned, t-c.began
 	case how == Completed, stream:
 	case how == Expired && !slowCaller:
 		r.Class, r.Code = Failed, "timeout"
