@@ -238,6 +238,9 @@ func TestEveryBuiltinHasAPage(t *testing.T) {
 // TestDocumentedCommandsExist takes each command that a page shows, and asks the
 // program whether it knows it and its flags.
 func TestDocumentedCommandsExist(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	targets := map[string]bool{}
 	makefile, err := os.ReadFile("Makefile")
 	if err != nil {

@@ -24,6 +24,9 @@ import (
 // available and reaches a worker; what a target refuses is denied to its routing only,
 // and a proxy that dies is kept from traffic until it is back.
 func TestProxiesAreChecked(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	var shut atomic.Bool
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

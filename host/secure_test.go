@@ -327,6 +327,9 @@ func TestTLSDisabled(t *testing.T) {
 // TestOwnIdentityRotates: a host that issues its own SVID shows a new one well before
 // the last one ends, and no more often than that takes.
 func TestOwnIdentityRotates(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const ttl = 8 * time.Second
 	r := start(t, map[string]string{"dev": "false", "trust-domain": domain, "identity-ttl": ttl.String(), "identity-min-ttl": "1s"})
@@ -368,6 +371,9 @@ func dialUnverified(r *running) (*tls.Conn, error) {
 // TestSecuredWithAReplicaDown: a host that issues its own SVID starts and renews it also
 // while hard writes are refused.
 func TestSecuredWithAReplicaDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const ttl = 8 * time.Second
 	master := redistest.Start(t, redistest.Safe...)
@@ -436,6 +442,9 @@ func (s *renewed) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x50
 // TestClientOutlivesItsCertificates: an application whose certificates last seconds
 // stays registered and keeps its snapshots fresh over several of them.
 func TestClientOutlivesItsCertificates(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	ca := svidtest.NewCA(t, domain)
 	own := filepath.Join(t.TempDir(), "own")

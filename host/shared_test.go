@@ -22,6 +22,9 @@ import (
 // other. When the server has lost its data, both refuse actions, say why, and leave
 // their watchers what they have, until somebody adopts the server at either of them.
 func TestTwoHostsOnRedis(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	server := redistest.Start(t, redistest.Safe...)
 	flags := map[string]string{"store": "redis://" + server.Addr, "redis-cluster": "pair", "heartbeat": "500ms", "restart-grace": "3s"}

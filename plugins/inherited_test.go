@@ -11,6 +11,9 @@ import (
 
 // What a host was started with, a shell's descriptors say, stays its own.
 func TestInheritedDescriptorsStayWithTheHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	file, err := os.Create(filepath.Join(t.TempDir(), "inherited"))
 	if err != nil {
 		t.Fatal(err)

@@ -155,6 +155,9 @@ func TestControlPlaneAway(t *testing.T) {
 // A gateway that stands still while a snapshot comes goes by it for no longer than if it had
 // read it at once: whose its proxies are after that it cannot know.
 func TestStandsStill(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	host := startPlane(t, world(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT))
 	host.validity, host.maxStale = 4*time.Second, 4*time.Second

@@ -132,6 +132,9 @@ func (k *keeper) keep(conn net.Conn, pause time.Duration) bool {
 // gateway is told to end: it is not ready and takes no new connections, what it has begun it
 // ends, and it sends its clients away one after the other, not all at once.
 func TestSwapsAndDrainUnderLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	content := world(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL)
 	other := proxytest.Start(t, proxytest.Options{

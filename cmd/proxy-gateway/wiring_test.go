@@ -86,6 +86,9 @@ func TestOwnAddresses(t *testing.T) {
 // A gateway whose control plane does not take it any more goes on for as long as its snapshot is
 // valid, and then ends with an error.
 func TestRefusedByItsControlPlane(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	host := startPlane(t, world(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL))
 	host.validity = 6 * time.Second

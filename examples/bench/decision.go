@@ -42,7 +42,7 @@ func decisionJob() ([]row, error) {
 			}
 			sides = append(sides, nsPerOp(200_000, peer))
 		}
-		m, err := turns(repeats, sides...)
+		m, err := turns(5*repeats, sides...) // short rounds vary by a third on a shared machine
 		if err == nil && n == 1000 {
 			parallel, err = parallelDecisions(ours)
 		}

@@ -541,6 +541,9 @@ func (f faulty) Update(c context.Context, d store.Durability, fn func(store.Tx) 
 // TestStoreAway: control actions are refused in time and say why, while streams
 // and heartbeats go on; when the store is back, so are they.
 func TestStoreAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	var fault atomic.Pointer[error]
 	e := newEdge(t, withStore(func(s store.Store) store.Store { return faulty{s, &fault} }))
 	a := e.register(endpoint(nil))

@@ -239,6 +239,9 @@ func TestPaths(t *testing.T) {
 // TestFloods: what a client with an identity can throw at the host costs the others
 // nothing, and leaves nothing.
 func TestFloods(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	ca := svidtest.NewCA(t, domain)
 	e, r := besieged(t, ca)
 	web := ca.Source("/svc/web")

@@ -108,6 +108,9 @@ const rotationTTL = 4 * time.Second
 // itself, and makes calls all the while, each on a new connection. A host that is away
 // for longer than the SVID lives is no dead end.
 func TestRotationOverMTLS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const ttl = rotationTTL
 	e := newEdge(t, withIssuer(identity.Options{TTL: ttl, MinTTL: time.Second}), serving(func(o *api.Options) {
 		o.Dev, o.TrustDomain = false, spiffeid.RequireTrustDomainFromString(domain)

@@ -36,6 +36,9 @@ func (f *fleet) supervised(id string) *worker.Worker {
 // is given proxies, picks, drains, follows a publication, reports outcomes, and takes its
 // session back.
 func TestWorkerOfTheSDK(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	f := newFleet(t)
 	w := f.supervised("w2")
 	f.available(6)

@@ -246,6 +246,9 @@ func TestNothingIsSentThatIsOver(t *testing.T) {
 
 // TestSessionEndsByTheServersClock: on Redis, too, by the clock that all hosts share.
 func TestSessionEndsByTheServersClock(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	server := redistest.Start(t, redistest.Safe...)
 	w := worldOver(t, openShared(t, server, "pool", "one"), newClock())
 	other := pool.New(pool.Options{Store: openShared(t, server, "pool", "two"), Audit: w.log, HostID: "h2"})

@@ -161,6 +161,9 @@ func TestOverRedis(t *testing.T) {
 // TestModelOverRedis is TestModel with two hosts that have a store each, over one
 // Redis.
 func TestModelOverRedis(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	server := redistest.Start(t, redistest.Safe...)
 	seen := map[string]int{}
 	for i := range uint64(*redisSeeds) {

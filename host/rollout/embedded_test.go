@@ -127,6 +127,7 @@ func TestRestartMidRollout(t *testing.T) {
 	if got := w.status().DwellMs; got > 6000 {
 		t.Fatalf("an hour away served %d ms of dwell", got)
 	}
+	w.report("v2", 1, 0, version) // after an outage, a step waits for a new report
 	for range 10 {
 		c.advance(time.Second)
 		w.tick(w.c)

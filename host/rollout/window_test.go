@@ -131,6 +131,9 @@ func TestVariantFlood(t *testing.T) {
 // A million variants in one minute leave a thousand windows and "other", and none
 // of their calls is lost. What is kept does not grow with the flood.
 func TestMillionVariants(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const variants = 1_000_000
 	now := time.Unix(1_700_000_000, 0)
 	st := newMemStore(func() time.Time { return now })

@@ -416,6 +416,9 @@ func TestTooManyEntries(t *testing.T) {
 
 // A plugin has the name of its folder, also when its file is a link to another.
 func TestALinkInsideIsAsked(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := t.TempDir()
 	path := install(t, dir, "mine", "1.0.0")
 	if err := os.Rename(path, filepath.Join(dir, "mine", "build")); err != nil {

@@ -429,6 +429,9 @@ func TestEviction(t *testing.T) {
 // Each thing that a server can say against us has one reason of ours, which says
 // what to do.
 func TestReasons(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	ctx := context.Background()
 	fast := func(o redis.Options) redis.Options {
 		o.Probe, o.CallTimeout = 20*time.Millisecond, time.Second

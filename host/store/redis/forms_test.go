@@ -119,6 +119,9 @@ func (a *authority) issue(t *testing.T, dir, name string, ends time.Time) (cert,
 // With rediss only a server that the authority vouches for is spoken to, and never
 // in plain text.
 func TestTLS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := t.TempDir()
 	good, other := newAuthority(t, dir, "good"), newAuthority(t, dir, "other")
 	serve := func(name string, ends time.Time) string {

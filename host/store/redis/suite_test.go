@@ -70,6 +70,9 @@ func TestSuite(t *testing.T) {
 }
 
 func TestSuiteOverSentinels(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	g := redistest.StartGroup(t, 2, 30*time.Second, redistest.Safe...)
 	storetest.Run(t, func(t testing.TB) store.Store {
 		o := options(t, g.URL(), newCluster())

@@ -33,6 +33,9 @@ func known(t *testing.T, c *dona.Client, all ...*instance) {
 }
 
 func TestRetriesElsewhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	h := donatest.Start(t)
 	services, client := h.Dial(t), h.Dial(t)
 	good, bad := start(t, services, "v1"), start(t, services, "v1")

@@ -20,6 +20,9 @@ import (
 )
 
 func TestReasonsAndErrors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	off := everyone("off", "v1")
 	off.Disabled = true
 	s, _ := service(t, donatest.Start(t), []string{"v1", "10"}, off,

@@ -35,6 +35,9 @@ func has(t *testing.T, what string, got, want map[string]string) {
 }
 
 func TestExports(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	r := otlptest.Start(t)
 	t.Setenv("OTEL_SERVICE_NAME", "shop-frontend")
 	h := donatest.Start(t)

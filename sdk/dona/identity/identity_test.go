@@ -179,6 +179,9 @@ func valid(t *testing.T, r *identity.Rotating) string {
 // TestRotation: it is renewed between four and six tenths of its life, time and again,
 // and there is a valid one at all times.
 func TestRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const ttl = 4 * time.Second
 	h := newFakeHost(t, ttl, "/host/h1")
 	r := rotating(t, identity.Config{Hosts: h.hosts, Bootstrap: h.first, Service: "web", Token: good})
