@@ -487,6 +487,7 @@ func whole(code string) string {
 	var imports strings.Builder
 	for name, path := range map[string]string{
 		"context": "context", "errors": "errors", "net": "net", "http": "net/http", "syscall": "syscall", "time": "time",
+		"grpc": "google.golang.org/grpc", "donagrpc": module + "/sdk/dona/donagrpc", "svidfile": module + "/sdk/dona/svidfile",
 		"dona": module + "/sdk/dona", "plugin": module + "/sdk/plugin", "donav1": module + "/proto/dona/v1",
 		"pluginv1": module + "/proto/plugin/v1", "controlplanev1": module + "/proto/controlplane/v1",
 	} {

@@ -47,7 +47,9 @@ func (c *call) end(how flight.Ending, status flight.Status) {
 }
 
 func (c *call) done(info balancer.DoneInfo) {
-	if c.StreamMethod && info.BytesReceived {
+	if c.Duplex && info.BytesReceived {
+		c.EventStream() // the interceptor has reported any message
+	} else if c.StreamMethod && info.BytesReceived {
 		c.Established()
 	}
 	how, result := c.classify(info)

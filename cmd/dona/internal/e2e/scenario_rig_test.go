@@ -57,6 +57,7 @@ func newRig(s *sandbox) *rig {
 func (s *sandbox) identity(dir string) identity.Source {
 	source, err := svidfile.Open(filepath.Join(s.dir, dir), svidfile.Options{})
 	s.must(err)
+	s.Cleanup(func() { _ = source.Close() })
 	return source
 }
 

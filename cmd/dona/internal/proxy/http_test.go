@@ -49,12 +49,13 @@ func TestForwardedRequest(t *testing.T) {
 
 func TestTargeting(t *testing.T) {
 	c := startCluster(t, nil)
+	// First, because a later flag change can wait in the coalescing window.
+	c.dona("flag", "set", "web", "beta", "--percent", "0", "--variant", "v2", "--match", "group in staff -> v2", "--match", "plan in pro -> v2", "--match", "role in admin -> v2", "--match", "group in public -> v1")
 	for _, variant := range []string{"v1", "v2"} {
 		c.register("web", variant, backend(t, nil, respond(variant)))
 	}
 	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "50,100", "--step", "1h")
 	eventually(t, "the traffic split", func() bool { return strings.Contains(string(c.dona("status", "web", "--json")), `"weight":50`) })
-	c.dona("flag", "set", "web", "beta", "--percent", "0", "--variant", "v2", "--match", "group in staff -> v2", "--match", "plan in pro -> v2", "--match", "role in admin -> v2", "--match", "group in public -> v1")
 	p := c.proxy("--service", "web", "--unit-header", "x-user", "--unit-cookie", "user", "--attribute-header", "group=X-Group", "--attribute-cookie", "plan=p")
 	seen := map[string]bool{}
 	for n := range 30 {

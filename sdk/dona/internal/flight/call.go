@@ -156,12 +156,13 @@ func (c *Call) Established() {
 	}
 }
 
-// EventStream is Established for a stream whose first event is still to come.
+// EventStream is Established for a stream that may have sent only headers.
 func (c *Call) EventStream() {
-	c.Established()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.silent = true
+	if !c.established {
+		c.established, c.silent, c.firstWait = true, true, c.waited
+	}
 }
 
 // progressing reports whether the response body is arriving at its usual pace.
