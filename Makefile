@@ -18,7 +18,12 @@ TEST_TOOLS := $(SERVERS) chromium curl git ip nginx node npm openssl python3 tin
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores.
-TESTFLAGS ?= -p 4 -parallel 4
+TESTFLAGS ?= $(CONCURRENCY)
+CONCURRENCY := -p 4 -parallel 4
+
+# The race detector is CPU-bound, and injected outages must not outlast real leases.
+race: CONCURRENCY := -parallel 3
+faults: CONCURRENCY :=
 
 # Packages whose tests all build and start programs. make test leaves them out.
 LONG_PKGS := ./cmd/dona-host ./examples/egress ./examples/plugins
@@ -108,11 +113,14 @@ lint: ## run gofmt, go vet and the linters in .golangci.yml
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 
+# The output is discarded, so skip optimization and debug information.
+COMPILE = $(GO) build -gcflags='all=-N -l -dwarf=false'
+
 .PHONY: cross
 cross: ## cross-compile for Linux on ARM, macOS and Windows
-	GOOS=linux GOARCH=arm64 $(GO) build ./...
-	GOOS=darwin GOARCH=arm64 $(GO) build ./...
-	GOOS=windows GOARCH=amd64 $(GO) build ./sdk/... ./cmd/dona
+	GOOS=linux GOARCH=arm64 $(COMPILE) ./...
+	GOOS=darwin GOARCH=arm64 $(COMPILE) ./...
+	GOOS=windows GOARCH=amd64 $(COMPILE) ./sdk/... ./cmd/dona
 
 .PHONY: proto
 proto: $(BUF) ## generate Go code from the .proto files

@@ -38,13 +38,13 @@ func (r *Report) Tell(t *testing.T) {
 
 // Build builds the Go program in a folder with the go command on the PATH, into a
 // directory that goes with the test, and returns its file. It is built without cgo,
-// as a plugin should be.
+// unless CGO_ENABLED is set.
 func Build(t testing.TB, folder string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "plugin")
 	cmd := exec.Command("go", "build", "-o", path, ".")
 	cmd.Dir = folder
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Env = append([]string{"CGO_ENABLED=0"}, os.Environ()...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("go build in %s: %v\n%s", folder, err, out)
 	}
