@@ -35,6 +35,9 @@ import (
 //	restart                    the host stops and starts again
 //	status
 func TestTraces(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no traces: %v", err)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"testing"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -127,7 +129,7 @@ func TestFollowsRollback(t *testing.T) {
 	startRollout(t, h, "v2", "v1")
 
 	client := h.Dial(t)
-	api := connect(t, client, donagrpc.Config{ServiceConfig: retries})
+	api := connect(t, client, donagrpc.Config{ServiceConfig: retries}, repeatCommitted(t))
 	c := call(t.Context(), api, 4)
 	ctx, stop := context.WithCancel(t.Context())
 	ended, changes := churn(ctx, t, services, client, running, func(i *instance) { i.die(t) })
@@ -140,4 +142,18 @@ func TestFollowsRollback(t *testing.T) {
 	if *changes == 0 || bad.calls.Load() == 0 || good.calls.Load() == 0 {
 		t.Error("nothing was put to the test")
 	}
+}
+
+// repeatCommitted repeats a call whose server died after sending the response
+// headers. gRPC never retries those, whatever the balancer.
+func repeatCommitted(t *testing.T) grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		var header metadata.MD
+		err := invoke(ctx, method, req, reply, cc, append(opts, grpc.Header(&header))...)
+		if err == nil || len(header) == 0 {
+			return err
+		}
+		t.Logf("repeating a committed call: %v", err)
+		return invoke(ctx, method, req, reply, cc, opts...)
+	})
 }

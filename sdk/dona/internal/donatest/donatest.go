@@ -72,6 +72,9 @@ func (h *Host) Stop() { h.stop() }
 // Start starts a host with heartbeats of half a second.
 func Start(t testing.TB) *Host {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	name, err := program()
 	if err != nil {
 		t.Fatal(err)
