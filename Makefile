@@ -22,7 +22,7 @@ TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
 # The race detector is CPU-bound, and injected outages must not outlast real leases.
-race: CONCURRENCY := -parallel 3
+race race-long: CONCURRENCY := -parallel 3
 faults: CONCURRENCY :=
 
 # Packages whose tests all build and start programs. make test leaves them out.
@@ -68,8 +68,12 @@ test-long: tools ## run the quick and the long tests; EXCEPT=PACKAGES leaves som
 	@.ci/test $@ -timeout 30m $(TESTFLAGS) $(call except,$(EXCEPT))
 
 .PHONY: race
-race: tools ## run the quick and the long tests with the race detector; requires a C compiler
-	@.ci/test $@ -race -timeout 30m $(TESTFLAGS) $(call except,./proto/...)
+race: tools ## run the quick tests with the race detector; requires a C compiler
+	@.ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(call except,./proto/... $(LONG_PKGS))
+
+.PHONY: race-long
+race-long: tools ## run the quick and the long tests with the race detector; requires a C compiler
+	@.ci/test $@ -race -timeout 60m $(TESTFLAGS) $(call except,./proto/...)
 
 .PHONY: faults
 faults: tools ## run the fault injection tests; REPEAT=1 runs more rounds
@@ -113,14 +117,13 @@ lint: ## run gofmt, go vet and the linters in .golangci.yml
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 
-# The output is discarded, so skip optimization and debug information.
-COMPILE = $(GO) build -gcflags='all=-N -l -dwarf=false'
+TYPECHECK = $(GO) -C .ci/tools run ./typecheck '$(CURDIR)'
 
 .PHONY: cross
-cross: ## cross-compile for Linux on ARM, macOS and Windows
-	GOOS=linux GOARCH=arm64 $(COMPILE) ./...
-	GOOS=darwin GOARCH=arm64 $(COMPILE) ./...
-	GOOS=windows GOARCH=amd64 $(COMPILE) ./sdk/... ./cmd/dona
+cross: ## type-check for Linux on ARM, macOS and Windows
+	$(TYPECHECK) linux arm64 ./...
+	$(TYPECHECK) darwin arm64 ./...
+	$(TYPECHECK) windows amd64 ./sdk/... ./cmd/dona
 
 .PHONY: proto
 proto: $(BUF) ## generate Go code from the .proto files
