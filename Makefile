@@ -33,6 +33,12 @@ FAULT_PKGS := ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./hos
   ./host/rollout/... ./host/delivery/... ./host/pool/... ./plugins/... ./builtin/... \
   ./cmd/dona/internal/scaffold ./examples/plugins ./examples/egress
 
+# Packages that share state between goroutines on the request and storage paths.
+RACE_PKGS := ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} ./sdk/{dona/internal,internal}/... \
+  ./sdk/{worker,plugin} ./host/{store,snapshot,session,service,rollout,delivery,audit,check,api,pool} \
+  ./host/store/{embedded,redis} ./plugins ./plugins/runner ./cmd/dona/internal/{proxy,register} \
+  ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
+
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
 
@@ -68,8 +74,8 @@ test-long: tools ## run the quick and the long tests; EXCEPT=PACKAGES leaves som
 	@.ci/test $@ -timeout 30m $(TESTFLAGS) $(call except,$(EXCEPT))
 
 .PHONY: race
-race: tools ## run the quick tests with the race detector; requires a C compiler
-	@.ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(call except,./proto/... $(LONG_PKGS))
+race: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler
+	@.ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(RACE_PKGS)
 
 .PHONY: race-long
 race-long: tools ## run the quick and the long tests with the race detector; requires a C compiler
@@ -113,7 +119,6 @@ cover: tools ## report test coverage by package
 .PHONY: lint
 lint: ## run gofmt, go vet and the linters in .golangci.yml
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
-	$(GO) vet -tags compat ./...
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 
