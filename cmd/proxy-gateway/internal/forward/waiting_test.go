@@ -151,6 +151,9 @@ func TestRulesChangeWhileOneWaits(t *testing.T) {
 // where the place does not become free, told so at the deadline; nobody waits for ever, the
 // one is not behind the many, and nothing is held after the round.
 func TestWaitingRoundAfterRound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	rounds := 32
 	if raceEnabled {
 		rounds = 240 // under the detector for races, which is where they show
