@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	simulatedRollouts = 10_000
+	simulatedRollouts = 5_000
 	simulatedSeconds  = 3600 // a rollout that takes longer is undecided
 	simulationSeed    = 1
 )
