@@ -13,6 +13,10 @@ TOOL    := $(GO) tool -modfile=.ci/tools/go.mod
 # .ci/install puts programs in these directories.
 export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
 
+# golangci-lint caches absolute paths. A cache shared with another checkout makes
+# it read that checkout's nolint comments, or miss them if it was deleted.
+export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
+
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) chromium curl git ip nginx node npm openssl python3 tinyproxy
 
