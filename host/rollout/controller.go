@@ -153,8 +153,11 @@ const (
 
 // round ticks every live rollout once.
 func (c *Controller) round(ctx context.Context, only scope) {
-	var live []store.Entry
+	var live, unverified []store.Entry
 	err := c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		if unverified, err = tx.Scan(verifyIndex, 0, store.MaxScore, 0); err != nil {
+			return err
+		}
 		live, err = tx.Scan(liveIndex, 0, store.MaxScore, 0)
 		return err
 	})
@@ -183,6 +186,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		}
 	}
 	if only == everything {
+		c.verifyRollbacks(ctx, unverified)
 		c.forget(running)
 		c.setAlarms(alarms)
 	}
@@ -296,6 +300,9 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 		return nil, err
 	}
 	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
+	e := &s.evidence
+	e.fleet.stableBroken = s.state.reinstated && !e.fleet.stableDown && e.Endpoints > 0 &&
+		!e.Traffic.canaryRecent.failing() && !e.Traffic.stableRecent.serving(trialCalls)
 	return s, err
 }
 
@@ -326,6 +333,12 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if d.Next.fallback != "" && !d.Next.Phase.Live() && d.Event != Replaced {
 		next.FallbackVariant = ""
 		if err := c.o.Service.Quarantine(tx, service, d.Next.fallback, d.Next.ID, "deferred rollback completed"); err != nil {
+			return nil, err
+		}
+	}
+	if needsVerification(s, d) {
+		next.VerifyAfterUnix = c.o.WallClock().Unix()
+		if err := tx.IndexPut(verifyIndex, service, 0); err != nil {
 			return nil, err
 		}
 	}

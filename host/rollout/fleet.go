@@ -21,6 +21,7 @@ type fleetReader interface {
 // fleet is the availability of both variants. The zero value is healthy.
 type fleet struct {
 	stableDown   bool
+	stableBroken bool     // it failed after a rollback and has not recovered, and the canary serves
 	lostRegions  []string // stable has left them since the start, and the canary serves them
 	crashes      uint32
 	disconnected int       // canary endpoints that may still turn out to have crashed
@@ -103,6 +104,8 @@ func (e Evidence) stableProblem() string {
 	switch {
 	case e.fleet.stableDown:
 		return "has no eligible endpoint"
+	case e.fleet.stableBroken:
+		return "failed its requests when traffic returned to it"
 	case e.Endpoints > 0 && e.Traffic.stableFailing():
 		return "fails every request"
 	case len(e.fleet.lostRegions) > 0:

@@ -427,6 +427,82 @@ func TestTrafficGoesToAVariantThatServes(t *testing.T) {
 	})
 }
 
+func TestRollbackToIdleStableIsVerified(t *testing.T) {
+	const reinstated = "HOLDING v2=99 v1=1"
+	flawed, broken := behaviour{failed: 10}, behaviour{failed: 100}
+	rollBack := func(r *rig, settings string, canary behaviour) {
+		r.begin("steps:100 " + settings)
+		r.serve(1, canary, behaviour{})
+		r.want(rolledBack)
+	}
+	for name, then := range map[string]func(*rig){
+		"stable recovers": func(r *rig) { r.serve(10, flawed, behaviour{}) },
+		"stable restarts": func(r *rig) {
+			r.down("v1", "eu", session.Goodbye)
+			r.wait(1)
+			r.want("HOLDING v2=100")
+			r.up("v1", "eu")
+			r.wait(1)
+		},
+		"canary fails too": func(r *rig) { r.serve(30, broken, broken) },
+		"canary exits": func(r *rig) {
+			r.down("v2", "eu", session.Goodbye)
+			r.serve(10, flawed, broken)
+		},
+		"operator retries": func(r *rig) {
+			r.do("ROLLBACK")
+			r.serve(3, flawed, broken)
+			r.want(reinstated)
+			r.do("ROLLBACK")
+			r.healthy(10)
+		},
+	} {
+		withRig(t, name, func(r *rig) {
+			rollBack(r, "", flawed)
+			for range 25 {
+				r.serve(3, flawed, broken)
+				r.want(reinstated)
+			}
+			r.wantAlarms(1)
+			then(r)
+			r.want(rolledBack)
+			r.wantAlarms(0)
+		})
+	}
+	withRig(t, "stable hangs after a promotion", func(r *rig) {
+		r.begin("")
+		r.healthy(21)
+		r.do("ROLLBACK")
+		r.serve(3, behaviour{}, behaviour{abandoned: 100})
+		r.want(reinstated)
+		r.up("v3", "eu")
+		r.begin(`canary_variant:"v3" stable_variant:"v2"`)
+		r.healthy(25)
+		r.want("PROMOTED v3=100")
+	})
+	for name, before := range map[string]func(*rig){
+		"stable has served": func(r *rig) { rollBack(r, "", flawed); r.healthy(5) },
+		"period is over":    func(r *rig) { rollBack(r, "", flawed); r.wait(302) },
+		"canary is as bad":  func(r *rig) { rollBack(r, "", broken) },
+		"status is allowed": func(r *rig) { rollBack(r, `success_statuses:"503"`, flawed) },
+		"weights were set": func(r *rig) {
+			rollBack(r, "", flawed)
+			req := &donav1.SetWeightsRequest{Service: svc, Shares: []*donav1.VariantShare{{Variant: "v1", BasisPoints: 10000}}}
+			if err := r.c.SetWeights(r.ctx, "local:dev", req, func(store.ReadTx) error { return nil }); err != nil {
+				r.t.Fatal(err)
+			}
+		},
+	} {
+		withRig(t, "final because "+name, func(r *rig) {
+			before(r)
+			for range 8 {
+				r.serve(1, broken, behaviour{failed: 100, code: "503"})
+				r.want(rolledBack)
+			}
+		})
+	}
+}
+
 func TestControls(t *testing.T) {
 	withRig(t, "schedule", func(r *rig) {
 		r.begin("reshuffle:true schedule:[{seconds:2 approval:true},{basis_points:2550 seconds:30},{basis_points:10000}]" + sequentialGate)

@@ -219,6 +219,8 @@ func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRollout
 		return false, precondition("service", "%s has rollout %s in progress (%s to %s, %s): abort it or set supersede", service, s.state.ID, limits.Brief(p.Stable), limits.Brief(p.Canary), s.state.Phase)
 	case stable != s.state.Plan.Stable && (!deferred || stable != s.state.Plan.Canary):
 		return false, precondition("stable_variant", "is %s, but the stable variant of the rollout being superseded is %s", limits.Brief(stable), limits.Brief(s.state.Plan.Stable))
+	case s.state.reinstated && stable == s.state.Plan.Stable:
+		return false, precondition("stable_variant", "is %s, which fails its requests: use %s, which is serving", limits.Quote(stable), limits.Quote(s.state.Plan.Canary))
 	case s.state.deferred == RolledBack && canary == s.state.Plan.Canary && !req.GetRetry():
 		return false, precondition("canary_variant", "is %s, which is being rolled back: set retry", limits.Quote(canary))
 	}

@@ -43,7 +43,7 @@ type State struct {
 	unmeasured, stalled        time.Duration
 	awaitingApproval, approved bool
 	controlSplit, keepSplit    bool
-	interrupted                bool
+	interrupted, reinstated    bool
 	deferred                   Phase
 	crashes                    uint32
 	fallback                   string
@@ -64,6 +64,8 @@ func (s State) share() uint32 {
 	switch {
 	case s.Phase == Promoted:
 		return fullShare
+	case s.reinstated:
+		return fullShare - trialShare
 	case !s.inStep(), s.deferred != 0 && !s.keepSplit:
 		return 0
 	case s.controlSplit:
@@ -260,12 +262,19 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	if n.deferred == RolledBack {
 		to = RolledBack // an abort does not cancel the quarantine
 	}
+	if e.fleet.stableBroken && e.Op == NoOp {
+		return
+	}
+	if n.deferred != 0 && !n.keepSplit {
+		// Stable may have been fixed since it last failed. Verification will tell.
+		e.fleet.stableBroken, e.Traffic = false, Traffic{}
+	}
 	// An operator can always end a rollout that has nothing left to serve with.
 	useful := n.Phase != Aborted && (e.Endpoints > 0 || n.fallback != "" || n.inStep() && e.Op == NoOp)
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.Traffic.stableFailing()
-		if n.deferred != to || n.keepSplit != keep {
+		if n.deferred != to || n.keepSplit != keep || n.reinstated {
 			d.move(Held, Holding, "stable unavailable", reason)
 			n.deferred, n.keepSplit = to, keep
 		}
@@ -281,7 +290,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 
 func (d *Decision) move(event Event, to Phase, cause, reason string) {
 	d.Event, d.Cause = event, cause
-	d.Next.Phase, d.Next.Reason = to, reason
+	d.Next.Phase, d.Next.Reason, d.Next.reinstated = to, reason, false
 	if to != Paused {
 		d.Next.PausedFrom, d.Next.awaitingApproval = 0, false
 	}

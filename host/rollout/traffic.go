@@ -26,8 +26,9 @@ type Traffic struct {
 	// Calls that ended in the last 3, 10 and 60 seconds of the step.
 	Last3, Last10, Last60 Sample
 
-	earlierStable          *statev1.Histogram
-	canaryOpen, stableOpen openCalls
+	earlierStable              *statev1.Histogram
+	canaryOpen, stableOpen     openCalls
+	canaryRecent, stableRecent outcomes
 }
 
 // quiet reports whether the canary has had no recent call and has no open stream.
@@ -152,6 +153,8 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		return Sample{sumAfter(&canaryWindow, after), sumAfter(&stableWindow, after)}
 	}
 	t.Last3, t.Last10, t.Last60 = last(3), last(10), last(windowSeconds)
+	t.canaryRecent = outcomesAfter(&canaryWindow, wall.Unix()-windowSeconds)
+	t.stableRecent = outcomesAfter(&stableWindow, wall.Unix()-windowSeconds)
 
 	reports, err := loadOpen(tx, service)
 	// A call from before the rollout may belong to a previous build of the canary.

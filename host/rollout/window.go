@@ -61,6 +61,9 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 			record(h, call.GetLatencyUs(), countOf(call), statuses.succeeded(call))
 		}
 	}
+	if r.GetVerifyAfterUnix() != 0 {
+		statuses = classifierOf(r.GetSpec())
+	}
 	if running(&r) {
 		statuses = classifierOf(r.GetSpec())
 		if err := addToStep(tx, service, &r, calls, add); err != nil {

@@ -57,11 +57,13 @@ type Rollout struct {
 	Deferred            v1.RolloutStatus_State  `protobuf:"varint,30,opt,name=deferred,proto3,enum=dona.v1.RolloutStatus_State" json:"deferred,omitempty"` // ROLLED_BACK or ABORTED, once stable can serve
 	KeepSplit           bool                    `protobuf:"varint,31,opt,name=keep_split,json=keepSplit,proto3" json:"keep_split,omitempty"`               // deferred, and the step's weights remain in force
 	Crashes             uint32                  `protobuf:"varint,32,opt,name=crashes,proto3" json:"crashes,omitempty"`
-	QueryFailures       []*QueryFailures        `protobuf:"bytes,33,rep,name=query_failures,json=queryFailures,proto3" json:"query_failures,omitempty"`       // in this step, by query
-	StableRegions       []string                `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`       // where stable had endpoints at the start
-	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"` // the canary of a deferred rollback that this rollout replaced
-	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`       // as of the last tick, the gate last
-	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                               // no host was running for a while, and no recent canary call has been reported since
+	QueryFailures       []*QueryFailures        `protobuf:"bytes,33,rep,name=query_failures,json=queryFailures,proto3" json:"query_failures,omitempty"`          // in this step, by query
+	StableRegions       []string                `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`          // where stable had endpoints at the start
+	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"`    // the canary of a deferred rollback that this rollout replaced
+	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
+	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
+	VerifyAfterUnix     int64                   `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
+	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; stable receives only trial traffic
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -351,6 +353,20 @@ func (x *Rollout) GetBuiltinChecks() []*v1.AnalysisResult {
 func (x *Rollout) GetInterrupted() bool {
 	if x != nil {
 		return x.Interrupted
+	}
+	return false
+}
+
+func (x *Rollout) GetVerifyAfterUnix() int64 {
+	if x != nil {
+		return x.VerifyAfterUnix
+	}
+	return 0
+}
+
+func (x *Rollout) GetReinstated() bool {
+	if x != nil {
+		return x.Reinstated
 	}
 	return false
 }
@@ -783,7 +799,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xd4\v\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xa0\f\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -830,7 +846,11 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0estable_regions\x18\" \x03(\tR\rstableRegions\x12)\n" +
 	"\x10fallback_variant\x18# \x01(\tR\x0ffallbackVariant\x12>\n" +
 	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\x12 \n" +
-	"\vinterrupted\x18% \x01(\bR\vinterrupted\">\n" +
+	"\vinterrupted\x18% \x01(\bR\vinterrupted\x12*\n" +
+	"\x11verify_after_unix\x182 \x01(\x03R\x0fverifyAfterUnix\x12\x1e\n" +
+	"\n" +
+	"reinstated\x183 \x01(\bR\n" +
+	"reinstated\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
