@@ -2777,6 +2777,7 @@ type AnalysisQuery struct {
 	InitialDelaySeconds uint32                 `protobuf:"varint,11,opt,name=initial_delay_seconds,json=initialDelaySeconds,proto3" json:"initial_delay_seconds,omitempty"` // not evaluated for this long after its first step starts
 	FailureLimit        uint32                 `protobuf:"varint,12,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`                        // breaching measurements tolerated per step
 	SkipSteps           uint32                 `protobuf:"varint,13,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`                                 // number of leading steps in which the query does not apply
+	IntervalSeconds     uint32                 `protobuf:"varint,14,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`               // time between evaluations, at most 3600; 0 = 1
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -2898,6 +2899,13 @@ func (x *AnalysisQuery) GetFailureLimit() uint32 {
 func (x *AnalysisQuery) GetSkipSteps() uint32 {
 	if x != nil {
 		return x.SkipSteps
+	}
+	return 0
+}
+
+func (x *AnalysisQuery) GetIntervalSeconds() uint32 {
+	if x != nil {
+		return x.IntervalSeconds
 	}
 	return 0
 }
@@ -3199,6 +3207,7 @@ type AnalysisResult struct {
 	CheckedUnix    int64                  `protobuf:"varint,5,opt,name=checked_unix,json=checkedUnix,proto3" json:"checked_unix,omitempty"`
 	Provider       string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
 	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
+	HostId         string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                         // the host that evaluated the query
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3280,6 +3289,13 @@ func (x *AnalysisResult) GetEvidenceDigest() []byte {
 		return x.EvidenceDigest
 	}
 	return nil
+}
+
+func (x *AnalysisResult) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
 }
 
 type VariantStats struct {
@@ -5604,7 +5620,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vRolloutStep\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
-	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xc4\x03\n" +
+	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xef\x03\n" +
 	"\rAnalysisQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eprometheus_url\x18\x02 \x01(\tR\rprometheusUrl\x12\x14\n" +
@@ -5622,7 +5638,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x15initial_delay_seconds\x18\v \x01(\rR\x13initialDelaySeconds\x12#\n" +
 	"\rfailure_limit\x18\f \x01(\rR\ffailureLimit\x12\x1d\n" +
 	"\n" +
-	"skip_steps\x18\r \x01(\rR\tskipSteps\"\xf2\x02\n" +
+	"skip_steps\x18\r \x01(\rR\tskipSteps\x12)\n" +
+	"\x10interval_seconds\x18\x0e \x01(\rR\x0fintervalSeconds\"\xf2\x02\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
@@ -5673,7 +5690,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xe6\x01\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\xff\x01\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -5681,7 +5698,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12!\n" +
 	"\fchecked_unix\x18\x05 \x01(\x03R\vcheckedUnix\x12\x1a\n" +
 	"\bprovider\x18\x06 \x01(\tR\bprovider\x12'\n" +
-	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\"\xe6\x01\n" +
+	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\x12\x17\n" +
+	"\ahost_id\x18\b \x01(\tR\x06hostId\"\xe6\x01\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +

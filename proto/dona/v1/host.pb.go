@@ -113,8 +113,11 @@ func (*ListPluginsRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListPluginsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Plugins       []*PluginStatus        `protobuf:"bytes,1,rep,name=plugins,proto3" json:"plugins,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Plugins []*PluginStatus        `protobuf:"bytes,1,rep,name=plugins,proto3" json:"plugins,omitempty"`
+	// Installed plugins of the other hosts: host_id, kind, name, version, source, state
+	// and digest. Built-ins are omitted.
+	OtherHosts    []*PluginStatus `protobuf:"bytes,2,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,6 +155,13 @@ func (*ListPluginsReply) Descriptor() ([]byte, []int) {
 func (x *ListPluginsReply) GetPlugins() []*PluginStatus {
 	if x != nil {
 		return x.Plugins
+	}
+	return nil
+}
+
+func (x *ListPluginsReply) GetOtherHosts() []*PluginStatus {
+	if x != nil {
+		return x.OtherHosts
 	}
 	return nil
 }
@@ -223,6 +233,10 @@ type PluginStatus struct {
 	Exits         uint64                 `protobuf:"varint,11,opt,name=exits,proto3" json:"exits,omitempty"`
 	Instances     uint32                 `protobuf:"varint,12,opt,name=instances,proto3" json:"instances,omitempty"`
 	Required      bool                   `protobuf:"varint,13,opt,name=required,proto3" json:"required,omitempty"`
+	FailedCalls   uint64                 `protobuf:"varint,14,opt,name=failed_calls,json=failedCalls,proto3" json:"failed_calls,omitempty"` // since the host started
+	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // of a call
+	LastErrorUnix int64                  `protobuf:"varint,16,opt,name=last_error_unix,json=lastErrorUnix,proto3" json:"last_error_unix,omitempty"`
+	HostId        string                 `protobuf:"bytes,17,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"` // set in other_hosts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,6 +360,34 @@ func (x *PluginStatus) GetRequired() bool {
 		return x.Required
 	}
 	return false
+}
+
+func (x *PluginStatus) GetFailedCalls() uint64 {
+	if x != nil {
+		return x.FailedCalls
+	}
+	return 0
+}
+
+func (x *PluginStatus) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *PluginStatus) GetLastErrorUnix() int64 {
+	if x != nil {
+		return x.LastErrorUnix
+	}
+	return 0
+}
+
+func (x *PluginStatus) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
 }
 
 type TailPluginLogsRequest struct {
@@ -1241,12 +1283,14 @@ var File_dona_v1_host_proto protoreflect.FileDescriptor
 const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"\x12dona/v1/host.proto\x12\adona.v1\"\x14\n" +
-	"\x12ListPluginsRequest\"C\n" +
+	"\x12ListPluginsRequest\"{\n" +
 	"\x10ListPluginsReply\x12/\n" +
-	"\aplugins\x18\x01 \x03(\v2\x15.dona.v1.PluginStatusR\aplugins\"7\n" +
+	"\aplugins\x18\x01 \x03(\v2\x15.dona.v1.PluginStatusR\aplugins\x126\n" +
+	"\vother_hosts\x18\x02 \x03(\v2\x15.dona.v1.PluginStatusR\n" +
+	"otherHosts\"7\n" +
 	"\rPluginRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xc8\x02\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xcb\x03\n" +
 	"\fPluginStatus\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1263,7 +1307,12 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	" \x01(\x04R\x06starts\x12\x14\n" +
 	"\x05exits\x18\v \x01(\x04R\x05exits\x12\x1c\n" +
 	"\tinstances\x18\f \x01(\rR\tinstances\x12\x1a\n" +
-	"\brequired\x18\r \x01(\bR\brequired\"k\n" +
+	"\brequired\x18\r \x01(\bR\brequired\x12!\n" +
+	"\ffailed_calls\x18\x0e \x01(\x04R\vfailedCalls\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x0f \x01(\tR\tlastError\x12&\n" +
+	"\x0flast_error_unix\x18\x10 \x01(\x03R\rlastErrorUnix\x12\x17\n" +
+	"\ahost_id\x18\x11 \x01(\tR\x06hostId\"k\n" +
 	"\x15TailPluginLogsRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1390,36 +1439,37 @@ var file_dona_v1_host_proto_goTypes = []any{
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
-	20, // 1: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
-	12, // 2: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
-	0,  // 3: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
-	1,  // 4: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
-	3,  // 5: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
-	3,  // 6: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
-	5,  // 7: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
-	7,  // 8: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
-	9,  // 9: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
-	10, // 10: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
-	13, // 11: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
-	15, // 12: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
-	17, // 13: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
-	19, // 14: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	2,  // 15: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 16: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 17: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 18: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 19: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 20: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 21: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	14, // 22: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	16, // 23: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	18, // 24: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	20, // 25: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	15, // [15:26] is the sub-list for method output_type
-	4,  // [4:15] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	4,  // 1: dona.v1.ListPluginsReply.other_hosts:type_name -> dona.v1.PluginStatus
+	20, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
+	12, // 3: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
+	0,  // 4: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
+	1,  // 5: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
+	3,  // 6: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
+	3,  // 7: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
+	5,  // 8: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
+	7,  // 9: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
+	9,  // 10: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
+	10, // 11: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
+	13, // 12: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
+	15, // 13: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
+	17, // 14: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
+	19, // 15: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
+	2,  // 16: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 17: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 18: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 19: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 20: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 21: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 22: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	14, // 23: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	16, // 24: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	18, // 25: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	20, // 26: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	16, // [16:27] is the sub-list for method output_type
+	5,  // [5:16] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_host_proto_init() }

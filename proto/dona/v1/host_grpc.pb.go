@@ -47,14 +47,15 @@ type HostAdminClient interface {
 	//
 	// Audit: none.
 	ListPlugins(ctx context.Context, in *ListPluginsRequest, opts ...grpc.CallOption) (*ListPluginsReply, error)
-	// Starts a new plugin process and switches to it once it passes its startup checks,
-	// without dropping calls. Cancelling the RPC does not cancel the reload.
+	// Reloads the plugin settings and secrets, starts a new plugin process and switches
+	// to it once it passes its startup checks, without dropping calls. Cancelling the RPC
+	// does not cancel the reload.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the kind or name is invalid.
 	//   - NOT_FOUND: the plugin does not exist.
-	//   - FAILED_PRECONDITION: reason `plugin`: the new process failed. The old one, if any,
-	//     keeps serving.
+	//   - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
+	//     failed. The old one, if any, keeps serving.
 	//   - UNAVAILABLE: the host is stopping.
 	//
 	// Durability: durable.
@@ -313,14 +314,15 @@ type HostAdminServer interface {
 	//
 	// Audit: none.
 	ListPlugins(context.Context, *ListPluginsRequest) (*ListPluginsReply, error)
-	// Starts a new plugin process and switches to it once it passes its startup checks,
-	// without dropping calls. Cancelling the RPC does not cancel the reload.
+	// Reloads the plugin settings and secrets, starts a new plugin process and switches
+	// to it once it passes its startup checks, without dropping calls. Cancelling the RPC
+	// does not cancel the reload.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the kind or name is invalid.
 	//   - NOT_FOUND: the plugin does not exist.
-	//   - FAILED_PRECONDITION: reason `plugin`: the new process failed. The old one, if any,
-	//     keeps serving.
+	//   - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
+	//     failed. The old one, if any, keeps serving.
 	//   - UNAVAILABLE: the host is stopping.
 	//
 	// Durability: durable.

@@ -38,6 +38,9 @@ type EvaluateRequest struct {
 	Canary        *Window                `protobuf:"bytes,10,opt,name=canary,proto3" json:"canary,omitempty"` // since the step began
 	Stable        *Window                `protobuf:"bytes,11,opt,name=stable,proto3" json:"stable,omitempty"` // the same time span
 	State         []byte                 `protobuf:"bytes,12,opt,name=state,proto3" json:"state,omitempty"`   // what this provider returned last time, for long work
+	// A trial before the rollout exists, sent only to plugins with the capability
+	// "preflight". The host reads only invalid_query and detail from the reply.
+	Preflight     bool `protobuf:"varint,13,opt,name=preflight,proto3" json:"preflight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,6 +159,13 @@ func (x *EvaluateRequest) GetState() []byte {
 	return nil
 }
 
+func (x *EvaluateRequest) GetPreflight() bool {
+	if x != nil {
+		return x.Preflight
+	}
+	return false
+}
+
 // What the host itself counted.
 type Window struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -230,13 +240,18 @@ type EvaluateReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// With UNSPECIFIED and has_value the host compares value with the query's
 	// bounds. Anything else but PASS and BREACH is MISSING.
-	Verdict       v1.Verdict           `protobuf:"varint,1,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
-	Value         float64              `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
-	HasValue      bool                 `protobuf:"varint,3,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`
-	Detail        string               `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`     // one line for people
-	Evidence      []byte               `protobuf:"bytes,5,opt,name=evidence,proto3" json:"evidence,omitempty"` // what was measured, as received; at most 64 KiB
-	State         []byte               `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`       // at most 64 KiB, handed back at the next call
-	RetryAfter    *durationpb.Duration `protobuf:"bytes,7,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	Verdict    v1.Verdict           `protobuf:"varint,1,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
+	Value      float64              `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
+	HasValue   bool                 `protobuf:"varint,3,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`
+	Detail     string               `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`     // one line for people
+	Evidence   []byte               `protobuf:"bytes,5,opt,name=evidence,proto3" json:"evidence,omitempty"` // what was measured, as received; at most 64 KiB
+	State      []byte               `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`       // at most 64 KiB, handed back at the next call
+	RetryAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// The backend rejected the query or the credentials. In a preflight, this prevents
+	// the rollout from starting.
+	InvalidQuery bool `protobuf:"varint,8,opt,name=invalid_query,json=invalidQuery,proto3" json:"invalid_query,omitempty"`
+	// The backend is unreachable or failing, so the host backs off as after an error.
+	BackendError  bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -320,11 +335,25 @@ func (x *EvaluateReply) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *EvaluateReply) GetInvalidQuery() bool {
+	if x != nil {
+		return x.InvalidQuery
+	}
+	return false
+}
+
+func (x *EvaluateReply) GetBackendError() bool {
+	if x != nil {
+		return x.BackendError
+	}
+	return false
+}
+
 var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\x03\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf7\x03\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -341,12 +370,13 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\x06canary\x18\n" +
 	" \x01(\v2\x11.plugin.v1.WindowR\x06canary\x12)\n" +
 	"\x06stable\x18\v \x01(\v2\x11.plugin.v1.WindowR\x06stable\x12\x14\n" +
-	"\x05state\x18\f \x01(\fR\x05state\"o\n" +
+	"\x05state\x18\f \x01(\fR\x05state\x12\x1c\n" +
+	"\tpreflight\x18\r \x01(\bR\tpreflight\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
 	"\bupper_us\x18\x03 \x03(\x04R\aupperUs\x12\x16\n" +
-	"\x06counts\x18\x04 \x03(\x04R\x06counts\"\xf4\x01\n" +
+	"\x06counts\x18\x04 \x03(\x04R\x06counts\"\xbe\x02\n" +
 	"\rEvaluateReply\x12*\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value\x12\x1b\n" +
@@ -355,7 +385,9 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\bevidence\x18\x05 \x01(\fR\bevidence\x12\x14\n" +
 	"\x05state\x18\x06 \x01(\fR\x05state\x12:\n" +
 	"\vretry_after\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter2L\n" +
+	"retryAfter\x12#\n" +
+	"\rinvalid_query\x18\b \x01(\bR\finvalidQuery\x12#\n" +
+	"\rbackend_error\x18\t \x01(\bR\fbackendError2L\n" +
 	"\bAnalysis\x12@\n" +
 	"\bEvaluate\x12\x1a.plugin.v1.EvaluateRequest\x1a\x18.plugin.v1.EvaluateReplyB\x9e\x01\n" +
 	"\rcom.plugin.v1B\rAnalysisProtoP\x01Z9github.com/dodona-project/dodona/proto/plugin/v1;pluginv1\xa2\x02\x03PXX\xaa\x02\tPlugin.V1\xca\x02\tPlugin\\V1\xe2\x02\x15Plugin\\V1\\GPBMetadata\xea\x02\n" +

@@ -32,6 +32,7 @@ type HostRecord struct {
 	SeenMs        int64                  `protobuf:"varint,5,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
 	Process       string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"`         // two processes with one id are two data directories that were one
 	Authorities   []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"` // key ids of the authorities whose keys it has
+	Installed     *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`    // absent if the host does not report its plugins
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,6 +112,13 @@ func (x *HostRecord) GetProcess() string {
 func (x *HostRecord) GetAuthorities() []string {
 	if x != nil {
 		return x.Authorities
+	}
+	return nil
+}
+
+func (x *HostRecord) GetInstalled() *HostPlugins {
+	if x != nil {
+		return x.Installed
 	}
 	return nil
 }
@@ -253,11 +261,140 @@ func (x *Owner) GetTrustDomain() string {
 	return ""
 }
 
+// A plugin or command installed on a host.
+type HostPlugin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	Source        string                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	Digest        string                 `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPlugin) Reset() {
+	*x = HostPlugin{}
+	mi := &file_state_v1_host_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPlugin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPlugin) ProtoMessage() {}
+
+func (x *HostPlugin) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPlugin.ProtoReflect.Descriptor instead.
+func (*HostPlugin) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HostPlugin) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+type HostPlugins struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Plugins       []*HostPlugin          `protobuf:"bytes,1,rep,name=plugins,proto3" json:"plugins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPlugins) Reset() {
+	*x = HostPlugins{}
+	mi := &file_state_v1_host_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPlugins) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPlugins) ProtoMessage() {}
+
+func (x *HostPlugins) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPlugins.ProtoReflect.Descriptor instead.
+func (*HostPlugins) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *HostPlugins) GetPlugins() []*HostPlugin {
+	if x != nil {
+		return x.Plugins
+	}
+	return nil
+}
+
 var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\"\xbe\x01\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\"\xf3\x01\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -267,7 +404,8 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"started_ms\x18\x04 \x01(\x03R\tstartedMs\x12\x17\n" +
 	"\aseen_ms\x18\x05 \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\aprocess\x18\x06 \x01(\tR\aprocess\x12 \n" +
-	"\vauthorities\x18\a \x03(\tR\vauthorities\")\n" +
+	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
+	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\")\n" +
 	"\aAdopted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -275,7 +413,17 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\bReplicas\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"*\n" +
 	"\x05Owner\x12!\n" +
-	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomainB\x93\x01\n" +
+	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"\x94\x01\n" +
+	"\n" +
+	"HostPlugin\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\tR\aversion\x12\x16\n" +
+	"\x06source\x18\x04 \x01(\tR\x06source\x12\x14\n" +
+	"\x05state\x18\x05 \x01(\tR\x05state\x12\x16\n" +
+	"\x06digest\x18\x06 \x01(\tR\x06digest\"=\n" +
+	"\vHostPlugins\x12.\n" +
+	"\aplugins\x18\x01 \x03(\v2\x14.state.v1.HostPluginR\apluginsB\x93\x01\n" +
 	"\fcom.state.v1B\tHostProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -290,19 +438,23 @@ func file_state_v1_host_proto_rawDescGZIP() []byte {
 	return file_state_v1_host_proto_rawDescData
 }
 
-var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_state_v1_host_proto_goTypes = []any{
-	(*HostRecord)(nil), // 0: state.v1.HostRecord
-	(*Adopted)(nil),    // 1: state.v1.Adopted
-	(*Replicas)(nil),   // 2: state.v1.Replicas
-	(*Owner)(nil),      // 3: state.v1.Owner
+	(*HostRecord)(nil),  // 0: state.v1.HostRecord
+	(*Adopted)(nil),     // 1: state.v1.Adopted
+	(*Replicas)(nil),    // 2: state.v1.Replicas
+	(*Owner)(nil),       // 3: state.v1.Owner
+	(*HostPlugin)(nil),  // 4: state.v1.HostPlugin
+	(*HostPlugins)(nil), // 5: state.v1.HostPlugins
 }
 var file_state_v1_host_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	5, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
+	4, // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_host_proto_init() }
@@ -316,7 +468,7 @@ func file_state_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_host_proto_rawDesc), len(file_state_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -795,6 +795,232 @@ func (x *Histogram) GetAbandoned() []uint64 {
 	return nil
 }
 
+// svc/<service>/query/<index>: the schedule and newest result of one query, shared by
+// all hosts. A record of another rollout reads as empty.
+type QueryRun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId     string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`                           // the host that claimed the last evaluation
+	ClaimedMs     int64                  `protobuf:"varint,3,opt,name=claimed_ms,json=claimedMs,proto3" json:"claimed_ms,omitempty"` // store clock
+	DueMs         int64                  `protobuf:"varint,4,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`             // store clock: the next evaluation, or the expiry of one in flight
+	Failures      uint32                 `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                    // consecutive
+	Result        *QueryResult           `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryRun) Reset() {
+	*x = QueryRun{}
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryRun) ProtoMessage() {}
+
+func (x *QueryRun) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryRun.ProtoReflect.Descriptor instead.
+func (*QueryRun) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *QueryRun) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *QueryRun) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *QueryRun) GetClaimedMs() int64 {
+	if x != nil {
+		return x.ClaimedMs
+	}
+	return 0
+}
+
+func (x *QueryRun) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
+func (x *QueryRun) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *QueryRun) GetResult() *QueryResult {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+type QueryResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	StepIndex     uint32                 `protobuf:"varint,2,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	BeganMs       int64                  `protobuf:"varint,3,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"` // store clock
+	BeganUnixMs   int64                  `protobuf:"varint,4,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
+	Verdict       v1.Verdict             `protobuf:"varint,5,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
+	Value         float64                `protobuf:"fixed64,6,opt,name=value,proto3" json:"value,omitempty"`
+	HasValue      bool                   `protobuf:"varint,7,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`
+	Detail        string                 `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
+	Evidence      []byte                 `protobuf:"bytes,9,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	State         []byte                 `protobuf:"bytes,10,opt,name=state,proto3" json:"state,omitempty"`
+	Plugin        string                 `protobuf:"bytes,11,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	Version       string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`
+	Digest        string                 `protobuf:"bytes,13,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryResult) Reset() {
+	*x = QueryResult{}
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryResult) ProtoMessage() {}
+
+func (x *QueryResult) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryResult.ProtoReflect.Descriptor instead.
+func (*QueryResult) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *QueryResult) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *QueryResult) GetStepIndex() uint32 {
+	if x != nil {
+		return x.StepIndex
+	}
+	return 0
+}
+
+func (x *QueryResult) GetBeganMs() int64 {
+	if x != nil {
+		return x.BeganMs
+	}
+	return 0
+}
+
+func (x *QueryResult) GetBeganUnixMs() int64 {
+	if x != nil {
+		return x.BeganUnixMs
+	}
+	return 0
+}
+
+func (x *QueryResult) GetVerdict() v1.Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return v1.Verdict(0)
+}
+
+func (x *QueryResult) GetValue() float64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *QueryResult) GetHasValue() bool {
+	if x != nil {
+		return x.HasValue
+	}
+	return false
+}
+
+func (x *QueryResult) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *QueryResult) GetEvidence() []byte {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *QueryResult) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *QueryResult) GetPlugin() string {
+	if x != nil {
+		return x.Plugin
+	}
+	return ""
+}
+
+func (x *QueryResult) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *QueryResult) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
 var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
@@ -885,7 +1111,32 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x16\n" +
 	"\x06counts\x18\x03 \x03(\x04R\x06counts\x12\x1c\n" +
-	"\tabandoned\x18\x04 \x03(\x04R\tabandonedB\x96\x01\n" +
+	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\xc0\x01\n" +
+	"\bQueryRun\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1d\n" +
+	"\n" +
+	"claimed_ms\x18\x03 \x01(\x03R\tclaimedMs\x12\x15\n" +
+	"\x06due_ms\x18\x04 \x01(\x03R\x05dueMs\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\rR\bfailures\x12-\n" +
+	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\"\xf7\x02\n" +
+	"\vQueryResult\x12\x17\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
+	"\n" +
+	"step_index\x18\x02 \x01(\rR\tstepIndex\x12\x19\n" +
+	"\bbegan_ms\x18\x03 \x01(\x03R\abeganMs\x12\"\n" +
+	"\rbegan_unix_ms\x18\x04 \x01(\x03R\vbeganUnixMs\x12*\n" +
+	"\averdict\x18\x05 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
+	"\x05value\x18\x06 \x01(\x01R\x05value\x12\x1b\n" +
+	"\thas_value\x18\a \x01(\bR\bhasValue\x12\x16\n" +
+	"\x06detail\x18\b \x01(\tR\x06detail\x12\x1a\n" +
+	"\bevidence\x18\t \x01(\fR\bevidence\x12\x14\n" +
+	"\x05state\x18\n" +
+	" \x01(\fR\x05state\x12\x16\n" +
+	"\x06plugin\x18\v \x01(\tR\x06plugin\x12\x18\n" +
+	"\aversion\x18\f \x01(\tR\aversion\x12\x16\n" +
+	"\x06digest\x18\r \x01(\tR\x06digestB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -900,7 +1151,7 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
 	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
@@ -910,21 +1161,24 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*Window)(nil),                 // 5: state.v1.Window
 	(*Bucket)(nil),                 // 6: state.v1.Bucket
 	(*Histogram)(nil),              // 7: state.v1.Histogram
-	(*v1.StartRolloutRequest)(nil), // 8: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 9: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 10: dona.v1.AnalysisResult
-	(*v1.OpenCalls)(nil),           // 11: dona.v1.OpenCalls
+	(*QueryRun)(nil),               // 8: state.v1.QueryRun
+	(*QueryResult)(nil),            // 9: state.v1.QueryResult
+	(*v1.StartRolloutRequest)(nil), // 10: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 11: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 12: dona.v1.AnalysisResult
+	(*v1.OpenCalls)(nil),           // 13: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 14: dona.v1.Verdict
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	8,  // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	9,  // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	9,  // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	10, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	9,  // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	10, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	11, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	11, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	12, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	11, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	10, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	12, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	3,  // 7: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	11, // 8: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	13, // 8: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
 	7,  // 9: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
 	7,  // 10: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
 	7,  // 11: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
@@ -932,11 +1186,13 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	7,  // 13: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
 	6,  // 14: state.v1.Window.buckets:type_name -> state.v1.Bucket
 	7,  // 15: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	9,  // 16: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	14, // 17: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -950,7 +1206,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
