@@ -139,6 +139,9 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_ListServices_FullMethodName:     admin(),
 	donav1.ControlPlane_ListArtifacts_FullMethodName:    admin(),
 	donav1.ControlPlane_ListReleases_FullMethodName:     admin(),
+	donav1.ControlPlane_DeleteService_FullMethodName:    admin(),
+	donav1.ControlPlane_DeleteRelease_FullMethodName:    admin(),
+	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(),
 	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(),
 
 	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},

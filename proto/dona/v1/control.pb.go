@@ -5160,6 +5160,162 @@ func (x *ListReleasesReply) GetReleases() []*Release {
 	return nil
 }
 
+type DeleteServiceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // optional; recorded in the audit log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteServiceRequest) Reset() {
+	*x = DeleteServiceRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteServiceRequest) ProtoMessage() {}
+
+func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
+func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *DeleteServiceRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DeleteServiceRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type DeleteReleaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReleaseId     string                 `protobuf:"bytes,1,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"` // SERVICE/NUMBER
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                        // optional; recorded in the audit log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteReleaseRequest) Reset() {
+	*x = DeleteReleaseRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteReleaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteReleaseRequest) ProtoMessage() {}
+
+func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
+func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *DeleteReleaseRequest) GetReleaseId() string {
+	if x != nil {
+		return x.ReleaseId
+	}
+	return ""
+}
+
+func (x *DeleteReleaseRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type DeleteArtifactRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ArtifactId    string                 `protobuf:"bytes,1,opt,name=artifact_id,json=artifactId,proto3" json:"artifact_id,omitempty"` // SERVICE:VERSION
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                           // optional; recorded in the audit log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteArtifactRequest) Reset() {
+	*x = DeleteArtifactRequest{}
+	mi := &file_dona_v1_control_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteArtifactRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteArtifactRequest) ProtoMessage() {}
+
+func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
+func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *DeleteArtifactRequest) GetArtifactId() string {
+	if x != nil {
+		return x.ArtifactId
+	}
+	return ""
+}
+
+func (x *DeleteArtifactRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type ListServicesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -5168,7 +5324,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5180,7 +5336,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5193,7 +5349,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 type ListServicesReply struct {
@@ -5205,7 +5361,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5373,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5386,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -5254,7 +5410,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5266,7 +5422,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5279,7 +5435,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -5335,7 +5491,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5347,7 +5503,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5360,7 +5516,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -5885,7 +6041,18 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13ListReleasesRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"A\n" +
 	"\x11ListReleasesReply\x12,\n" +
-	"\breleases\x18\x01 \x03(\v2\x10.dona.v1.ReleaseR\breleases\"\x15\n" +
+	"\breleases\x18\x01 \x03(\v2\x10.dona.v1.ReleaseR\breleases\"H\n" +
+	"\x14DeleteServiceRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"M\n" +
+	"\x14DeleteReleaseRequest\x12\x1d\n" +
+	"\n" +
+	"release_id\x18\x01 \x01(\tR\treleaseId\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"P\n" +
+	"\x15DeleteArtifactRequest\x12\x1f\n" +
+	"\vartifact_id\x18\x01 \x01(\tR\n" +
+	"artifactId\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x15\n" +
 	"\x13ListServicesRequest\"/\n" +
 	"\x11ListServicesReply\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\"\xb6\x01\n" +
@@ -5914,7 +6081,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fVERDICT_PASS\x10\x01\x12\x12\n" +
 	"\x0eVERDICT_BREACH\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_MISSING\x10\x032\x9f\v\n" +
+	"\x0fVERDICT_MISSING\x10\x032\xe1\f\n" +
 	"\fControlPlane\x12F\n" +
 	"\x10RegisterEndpoint\x12\x1a.dona.v1.EndpointHeartbeat\x1a\x14.dona.v1.RegisterAck(\x01\x12E\n" +
 	"\vWatchConfig\x12\x1b.dona.v1.WatchConfigRequest\x1a\x17.dona.v1.ConfigSnapshot0\x01\x126\n" +
@@ -5937,7 +6104,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vWatchStatus\x12\x19.dona.v1.GetStatusRequest\x1a\x14.dona.v1.StatusReply0\x01\x12H\n" +
 	"\fListServices\x12\x1c.dona.v1.ListServicesRequest\x1a\x1a.dona.v1.ListServicesReply\x12K\n" +
 	"\rListArtifacts\x12\x1d.dona.v1.ListArtifactsRequest\x1a\x1b.dona.v1.ListArtifactsReply\x12H\n" +
-	"\fListReleases\x12\x1c.dona.v1.ListReleasesRequest\x1a\x1a.dona.v1.ListReleasesReply\x12H\n" +
+	"\fListReleases\x12\x1c.dona.v1.ListReleasesRequest\x1a\x1a.dona.v1.ListReleasesReply\x12>\n" +
+	"\rDeleteService\x12\x1d.dona.v1.DeleteServiceRequest\x1a\x0e.dona.v1.Empty\x12>\n" +
+	"\rDeleteRelease\x12\x1d.dona.v1.DeleteReleaseRequest\x1a\x0e.dona.v1.Empty\x12@\n" +
+	"\x0eDeleteArtifact\x12\x1e.dona.v1.DeleteArtifactRequest\x1a\x0e.dona.v1.Empty\x12H\n" +
 	"\x0eGetAttestation\x12\x1b.dona.v1.AttestationRequest\x1a\x19.dona.v1.AttestationReplyB\x8f\x01\n" +
 	"\vcom.dona.v1B\fControlProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
@@ -5954,7 +6124,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_dona_v1_control_proto_goTypes = []any{
 	(Reason)(0),                          // 0: dona.v1.Reason
 	(Verdict)(0),                         // 1: dona.v1.Verdict
@@ -6020,25 +6190,28 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*ListArtifactsReply)(nil),           // 61: dona.v1.ListArtifactsReply
 	(*ListReleasesRequest)(nil),          // 62: dona.v1.ListReleasesRequest
 	(*ListReleasesReply)(nil),            // 63: dona.v1.ListReleasesReply
-	(*ListServicesRequest)(nil),          // 64: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 65: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 66: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 67: dona.v1.AttestationReply
-	nil,                                  // 68: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 69: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 70: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 71: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 72: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 73: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 74: google.protobuf.Struct
+	(*DeleteServiceRequest)(nil),         // 64: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 65: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 66: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 67: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 68: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 69: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 70: dona.v1.AttestationReply
+	nil,                                  // 71: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 72: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 73: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 74: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 75: dona.v1.Release.ConfigEntry
+	(*Plan)(nil),                         // 76: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 77: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	68, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	71, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	18, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	19, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	23, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	22, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	73, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	76, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	2,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	3,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	21, // 8: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
@@ -6055,23 +6228,23 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	5,  // 19: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
 	35, // 20: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
 	34, // 21: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	74, // 22: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	77, // 22: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	6,  // 23: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	7,  // 24: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
 	38, // 25: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
 	34, // 26: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
 	1,  // 27: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	69, // 28: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	70, // 29: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	71, // 30: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	72, // 31: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	72, // 28: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	73, // 29: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	74, // 30: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	75, // 31: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	8,  // 32: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	33, // 33: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	8,  // 34: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	9,  // 35: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
 	22, // 36: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	74, // 37: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	74, // 38: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	77, // 37: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	77, // 38: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
 	17, // 39: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
 	37, // 40: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
 	39, // 41: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
@@ -6085,8 +6258,8 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	52, // 49: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
 	10, // 50: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
 	22, // 51: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	74, // 52: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	74, // 53: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	77, // 52: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	77, // 53: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
 	0,  // 54: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
 	31, // 55: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
 	56, // 56: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
@@ -6109,33 +6282,39 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	48, // 73: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
 	49, // 74: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
 	49, // 75: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	64, // 76: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	67, // 76: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
 	60, // 77: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
 	62, // 78: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	66, // 79: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	15, // 80: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	17, // 81: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	32, // 82: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	58, // 83: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	14, // 84: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	11, // 85: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	11, // 86: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	37, // 87: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	11, // 88: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	41, // 89: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	43, // 90: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	45, // 91: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	11, // 92: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	11, // 93: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	11, // 94: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	50, // 95: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	50, // 96: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	65, // 97: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	61, // 98: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	63, // 99: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	67, // 100: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	80, // [80:101] is the sub-list for method output_type
-	59, // [59:80] is the sub-list for method input_type
+	64, // 79: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	65, // 80: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	66, // 81: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	69, // 82: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	15, // 83: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	17, // 84: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	32, // 85: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	58, // 86: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	14, // 87: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	11, // 88: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	11, // 89: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	37, // 90: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	11, // 91: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	41, // 92: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	43, // 93: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	45, // 94: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	11, // 95: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	11, // 96: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	11, // 97: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	50, // 98: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	50, // 99: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	68, // 100: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	61, // 101: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	63, // 102: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	11, // 103: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	11, // 104: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	11, // 105: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	70, // 106: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	83, // [83:107] is the sub-list for method output_type
+	59, // [59:83] is the sub-list for method input_type
 	59, // [59:59] is the sub-list for extension type_name
 	59, // [59:59] is the sub-list for extension extendee
 	0,  // [0:59] is the sub-list for field type_name
@@ -6155,7 +6334,7 @@ func file_dona_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   62,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

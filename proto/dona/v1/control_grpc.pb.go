@@ -39,6 +39,9 @@ const (
 	ControlPlane_ListServices_FullMethodName     = "/dona.v1.ControlPlane/ListServices"
 	ControlPlane_ListArtifacts_FullMethodName    = "/dona.v1.ControlPlane/ListArtifacts"
 	ControlPlane_ListReleases_FullMethodName     = "/dona.v1.ControlPlane/ListReleases"
+	ControlPlane_DeleteService_FullMethodName    = "/dona.v1.ControlPlane/DeleteService"
+	ControlPlane_DeleteRelease_FullMethodName    = "/dona.v1.ControlPlane/DeleteRelease"
+	ControlPlane_DeleteArtifact_FullMethodName   = "/dona.v1.ControlPlane/DeleteArtifact"
 	ControlPlane_GetAttestation_FullMethodName   = "/dona.v1.ControlPlane/GetAttestation"
 )
 
@@ -351,6 +354,44 @@ type ControlPlaneClient interface {
 	//
 	// Audit: none.
 	ListReleases(ctx context.Context, in *ListReleasesRequest, opts ...grpc.CallOption) (*ListReleasesReply, error)
+	// Deletes a service with its flags, policy, weights, rollout, ingress and sharing
+	// rules, deployments, releases and artifacts. Its audit log stays available to
+	// GetAttestation. A large service takes several transactions; if the call is
+	// interrupted, repeat it.
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: the service name or reason is invalid.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: it has endpoints or an active rollout or deployment.
+	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
+	//     ingress or sharing rules.
+	//
+	// Durability: durable.
+	//
+	// Audit: `service.delete`, once per transaction.
+	DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*Empty, error)
+	// Deletes a release. Its number is not reused, and traffic does not change.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: release_id or the reason is invalid.
+	// - NOT_FOUND: the release does not exist.
+	// - FAILED_PRECONDITION: an active deployment uses it.
+	//
+	// Durability: durable.
+	//
+	// Audit: `release.delete`.
+	DeleteRelease(ctx context.Context, in *DeleteReleaseRequest, opts ...grpc.CallOption) (*Empty, error)
+	// Deletes an artifact. Its version can then be registered again.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: artifact_id or the reason is invalid.
+	// - NOT_FOUND: the artifact does not exist.
+	// - FAILED_PRECONDITION: a release uses it.
+	//
+	// Durability: durable.
+	//
+	// Audit: `artifact.delete`.
+	DeleteArtifact(ctx context.Context, in *DeleteArtifactRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
@@ -606,6 +647,36 @@ func (c *controlPlaneClient) ListReleases(ctx context.Context, in *ListReleasesR
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListReleasesReply)
 	err := c.cc.Invoke(ctx, ControlPlane_ListReleases_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlPlaneClient) DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Empty)
+	err := c.cc.Invoke(ctx, ControlPlane_DeleteService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlPlaneClient) DeleteRelease(ctx context.Context, in *DeleteReleaseRequest, opts ...grpc.CallOption) (*Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Empty)
+	err := c.cc.Invoke(ctx, ControlPlane_DeleteRelease_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlPlaneClient) DeleteArtifact(ctx context.Context, in *DeleteArtifactRequest, opts ...grpc.CallOption) (*Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Empty)
+	err := c.cc.Invoke(ctx, ControlPlane_DeleteArtifact_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -931,6 +1002,44 @@ type ControlPlaneServer interface {
 	//
 	// Audit: none.
 	ListReleases(context.Context, *ListReleasesRequest) (*ListReleasesReply, error)
+	// Deletes a service with its flags, policy, weights, rollout, ingress and sharing
+	// rules, deployments, releases and artifacts. Its audit log stays available to
+	// GetAttestation. A large service takes several transactions; if the call is
+	// interrupted, repeat it.
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: the service name or reason is invalid.
+	//   - NOT_FOUND: the service does not exist.
+	//   - FAILED_PRECONDITION: it has endpoints or an active rollout or deployment.
+	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
+	//     ingress or sharing rules.
+	//
+	// Durability: durable.
+	//
+	// Audit: `service.delete`, once per transaction.
+	DeleteService(context.Context, *DeleteServiceRequest) (*Empty, error)
+	// Deletes a release. Its number is not reused, and traffic does not change.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: release_id or the reason is invalid.
+	// - NOT_FOUND: the release does not exist.
+	// - FAILED_PRECONDITION: an active deployment uses it.
+	//
+	// Durability: durable.
+	//
+	// Audit: `release.delete`.
+	DeleteRelease(context.Context, *DeleteReleaseRequest) (*Empty, error)
+	// Deletes an artifact. Its version can then be registered again.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: artifact_id or the reason is invalid.
+	// - NOT_FOUND: the artifact does not exist.
+	// - FAILED_PRECONDITION: a release uses it.
+	//
+	// Durability: durable.
+	//
+	// Audit: `artifact.delete`.
+	DeleteArtifact(context.Context, *DeleteArtifactRequest) (*Empty, error)
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
@@ -1021,6 +1130,15 @@ func (UnimplementedControlPlaneServer) ListArtifacts(context.Context, *ListArtif
 }
 func (UnimplementedControlPlaneServer) ListReleases(context.Context, *ListReleasesRequest) (*ListReleasesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListReleases not implemented")
+}
+func (UnimplementedControlPlaneServer) DeleteService(context.Context, *DeleteServiceRequest) (*Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteService not implemented")
+}
+func (UnimplementedControlPlaneServer) DeleteRelease(context.Context, *DeleteReleaseRequest) (*Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteRelease not implemented")
+}
+func (UnimplementedControlPlaneServer) DeleteArtifact(context.Context, *DeleteArtifactRequest) (*Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteArtifact not implemented")
 }
 func (UnimplementedControlPlaneServer) GetAttestation(context.Context, *AttestationRequest) (*AttestationReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetAttestation not implemented")
@@ -1374,6 +1492,60 @@ func _ControlPlane_ListReleases_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ControlPlane_DeleteService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).DeleteService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_DeleteService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).DeleteService(ctx, req.(*DeleteServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ControlPlane_DeleteRelease_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteReleaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).DeleteRelease(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_DeleteRelease_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).DeleteRelease(ctx, req.(*DeleteReleaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ControlPlane_DeleteArtifact_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteArtifactRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).DeleteArtifact(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_DeleteArtifact_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).DeleteArtifact(ctx, req.(*DeleteArtifactRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ControlPlane_GetAttestation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AttestationRequest)
 	if err := dec(in); err != nil {
@@ -1462,6 +1634,18 @@ var ControlPlane_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListReleases",
 			Handler:    _ControlPlane_ListReleases_Handler,
+		},
+		{
+			MethodName: "DeleteService",
+			Handler:    _ControlPlane_DeleteService_Handler,
+		},
+		{
+			MethodName: "DeleteRelease",
+			Handler:    _ControlPlane_DeleteRelease_Handler,
+		},
+		{
+			MethodName: "DeleteArtifact",
+			Handler:    _ControlPlane_DeleteArtifact_Handler,
 		},
 		{
 			MethodName: "GetAttestation",

@@ -24,12 +24,13 @@ const (
 
 // svc/<service>/delivery: what the delivery records of a service add up to.
 type Delivery struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Artifacts      uint32                 `protobuf:"varint,1,opt,name=artifacts,proto3" json:"artifacts,omitempty"`
-	Releases       uint64                 `protobuf:"varint,2,opt,name=releases,proto3" json:"releases,omitempty"`                                  // how many there are, and the number of the newest
-	LiveDeployment string                 `protobuf:"bytes,3,opt,name=live_deployment,json=liveDeployment,proto3" json:"live_deployment,omitempty"` // the one that has not ended; empty = none
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Artifacts       uint32                 `protobuf:"varint,1,opt,name=artifacts,proto3" json:"artifacts,omitempty"`
+	Releases        uint64                 `protobuf:"varint,2,opt,name=releases,proto3" json:"releases,omitempty"`                                  // the number of the newest
+	LiveDeployment  string                 `protobuf:"bytes,3,opt,name=live_deployment,json=liveDeployment,proto3" json:"live_deployment,omitempty"` // the one that has not ended; empty = none
+	DeletedReleases uint64                 `protobuf:"varint,4,opt,name=deleted_releases,json=deletedReleases,proto3" json:"deleted_releases,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
@@ -81,6 +82,13 @@ func (x *Delivery) GetLiveDeployment() string {
 		return x.LiveDeployment
 	}
 	return ""
+}
+
+func (x *Delivery) GetDeletedReleases() uint64 {
+	if x != nil {
+		return x.DeletedReleases
+	}
+	return 0
 }
 
 // svc/<service>/artifact/<version>; index svc/<service>/artifact, by created_ms.
@@ -326,11 +334,12 @@ var File_state_v1_delivery_proto protoreflect.FileDescriptor
 
 const file_state_v1_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17state/v1/delivery.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"m\n" +
+	"\x17state/v1/delivery.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x98\x01\n" +
 	"\bDelivery\x12\x1c\n" +
 	"\tartifacts\x18\x01 \x01(\rR\tartifacts\x12\x1a\n" +
 	"\breleases\x18\x02 \x01(\x04R\breleases\x12'\n" +
-	"\x0flive_deployment\x18\x03 \x01(\tR\x0eliveDeployment\"]\n" +
+	"\x0flive_deployment\x18\x03 \x01(\tR\x0eliveDeployment\x12)\n" +
+	"\x10deleted_releases\x18\x04 \x01(\x04R\x0fdeletedReleases\"]\n" +
 	"\rArtifactState\x12-\n" +
 	"\bartifact\x18\x01 \x01(\v2\x11.dona.v1.ArtifactR\bartifact\x12\x1d\n" +
 	"\n" +
