@@ -43,6 +43,7 @@
 //   - pool: the egress plane; below it ownership and health (the pure rules),
 //     poolconfig, proxylist, secret, source and supply (what is configured, and what
 //     that names), rest (extractions over HTTP)
+//   - internal/cluster, internal/alarm: membership and job leases; keyed alarms
 //   - fsck: what a store holds, checked whole
 //   - telemetry: calls and metrics by OTLP
 //   - identity: who is who in the trust domain; issues certificates

@@ -32,6 +32,8 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/supply"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -86,14 +88,11 @@ type Host struct {
 
 	stopping chan struct{}
 	fatal    chan error // the store gave up
-	alarms   alarms
+	alarms   alarm.Set
+	cluster  *cluster.Node
 
-	saidReplicas atomic.Bool // what this host's hard writes wait for is in the store
-
-	process string                 // tells this life of the host from its others
-	joined  int64                  // when it came to the others, ms of the store's clock; beMember alone
-	waits   atomic.Pointer[string] // why the host still waits for its store; nil = it does not
-	lost    func() snapshot.Gap    // what a fault of the store may have taken after clients have seen it
+	waits atomic.Pointer[string] // why the host still waits for its store; nil = it does not
+	lost  func() snapshot.Gap    // what a fault of the store may have taken after clients have seen it
 
 	grpcListener, httpListener net.Listener
 
@@ -115,7 +114,7 @@ type Host struct {
 func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 	h = &Host{
 		config: c, log: log, stopping: make(chan struct{}), fatal: make(chan error, 1), metrics: prometheus.NewRegistry(),
-		ledger: audit.New(c.TrustDomain), health: health.NewServer(), process: rand.Text(),
+		ledger: audit.New(c.TrustDomain), health: health.NewServer(),
 	}
 	h.health.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 	made := h // a return of nil forgets h before what is deferred runs
@@ -150,6 +149,8 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 	if h.id, err = hostID(c.DataDir); err != nil {
 		return nil, err
 	}
+	h.cluster = h.newCluster()
+	h.watchStore()
 	h.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
 	if h.export, err = telemetry.Start(context.Background(), exported, telemetry.Host{ID: h.id, Version: Version}, h.metrics, log.Named("telemetry")); err != nil {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
@@ -198,7 +199,7 @@ func (h *Host) wire() (err error) {
 	})
 	h.checker = check.NewChecker(h.checks, probes, check.InsidePrefix+h.id)
 	h.sessions, err = session.New(session.Options{
-		Store: h.store, Plane: h.plane, PlaneName: "service", Host: h.id, Shared: h.shared(),
+		Store: store.Prioritized(h.store, store.Critical), Plane: h.plane, PlaneName: "service", Host: h.id, Shared: h.shared(),
 		Heartbeat: h.config.Heartbeat, Restart: h.config.RestartGrace,
 		Logger: h.log.Named("session"), Registerer: h.metrics,
 	})
@@ -206,7 +207,7 @@ func (h *Host) wire() (err error) {
 		return err
 	}
 	h.feeds, err = snapshot.New(snapshot.Options{
-		Store: h.store, Source: h.plane.Source(), OnRewind: h.alarms.rewind,
+		Store: h.store, Source: h.plane.Source(), OnRewind: h.alarmRewind,
 		Lost: h.lost, Grace: h.config.RestartGrace,
 		OnLost: func(service string) error { return h.plane.Renew(context.Background(), service) },
 		Logger: h.log.Named("snapshot"), Registerer: h.metrics,
@@ -230,6 +231,7 @@ func (h *Host) wire() (err error) {
 		Attester: &audit.Attester{Store: actions, Log: h.ledger, Signer: h.signer},
 		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Wall: time.Now, Stopping: h.stopping,
 	}
+	h.pollAlarms()
 	edge := h.edge()
 	edge.ControlPlane, edge.Checkers = h.control, &api.CheckerControlPlane{Tasks: h.checks, Stopping: h.stopping}
 	edge.Workers, edge.PoolAdmin = &api.WorkerControlPlane{Fleet: h.pool, Stopping: h.stopping}, &api.PoolAdmin{Pool: h.pool}
@@ -241,13 +243,9 @@ func (h *Host) wire() (err error) {
 
 // admin is the part of the API that is about the host itself.
 func (h *Host) admin() *api.HostAdmin {
-	alarms := h.waiting
-	if h.checks != nil { // there are none while the host waits for its store
-		alarms = h.alarmList
-	}
 	return &api.HostAdmin{
 		HostID: h.id, Version: Version, Store: h.store, Actions: audit.Guard(h.store), Audit: h.ledger, Sessions: h.sessions,
-		Plugins: h.plugins, Alarms: alarms, Stopping: h.stopping, Operate: h.storeOperations(),
+		Plugins: h.plugins, Alarms: h.alarms.List, Stopping: h.stopping, Operate: h.storeOperations(),
 		Identities: h.issuer,
 	}
 }
@@ -314,10 +312,12 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("pool", h.pool.Run)
 	loop("supply", h.supply.Run)
 	loop("collector", h.collect)
-	loop("gap", h.closeGap)
-	loop("members", h.beMember)
-	loop("adoptions", h.recordAdoptions)
-	loop("replicas", h.recordReplicas)
+	loop("gap", func(ctx context.Context) error { return h.cluster.CloseGap(ctx, h.config.RestartGrace) })
+	loop("members", func(ctx context.Context) error {
+		return h.cluster.RunMembership(ctx, h.grpcListener.Addr().String(), h.authorities)
+	})
+	loop("adoptions", h.cluster.RecordAdoptions)
+	loop("replicas", h.cluster.RecordReplicas)
 	loop("attestation key", h.recordSigner)
 	loop("scrub", h.scrub.Run)
 	loop("retention", h.retention().Run)

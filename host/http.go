@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -14,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/dodona-project/dodona/host/service"
-	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/plugins"
 )
 
@@ -102,40 +100,4 @@ func buildInfo() prometheus.Collector {
 	})
 	g.Set(1)
 	return g
-}
-
-// alarms keeps what people should know of, for the host's status.
-type alarms struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-const maxAlarms = 20
-
-// rewind notes a sign of a rewound store.
-func (a *alarms) rewind(r snapshot.Rewind) {
-	a.add(fmt.Sprintf("the store may have lost data: a client of %s has seen version %d, the store is at %d", r.Name, r.Seen, r.Ours))
-}
-
-func (a *alarms) add(line string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !slices.Contains(a.lines, line) && len(a.lines) < maxAlarms {
-		a.lines = append(a.lines, line)
-	}
-}
-
-// alarmList is what is wrong with this host's state, for its status.
-func (h *Host) alarmList() []string {
-	lines := slices.Concat(h.ledger.Damaged(), h.rollouts.Alarms(), h.alarms.list(), h.feeds.Alarms(), h.checks.Alarms(), h.supply.Problems())
-	if h.issuer != nil {
-		lines = append(h.issuer.Alarms(), lines...)
-	}
-	return lines[:min(len(lines), maxAlarms)]
-}
-
-func (a *alarms) list() []string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.Clone(a.lines)
 }

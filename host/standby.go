@@ -20,13 +20,14 @@ const standByDrain = time.Second
 
 // ask finds out from the store what the host has to know before it can serve. What was
 // found stays when the rest fails, so that it can be called again.
-func (h *Host) ask(ctx context.Context) error {
-	if h.shared() { // nothing is written to one that cannot be used
+func (h *Host) ask(ctx context.Context) (err error) {
+	ctx = store.WithPriority(ctx, store.Critical) // a host must start on a full store
+	if h.shared() {                               // nothing is written to one that cannot be used
 		if err := h.store.View(ctx, func(store.ReadTx) error { return nil }); err != nil {
 			return err
 		}
 	}
-	if err := h.claim(ctx); err != nil {
+	if err := h.cluster.Claim(ctx); err != nil {
 		return err
 	}
 	if h.signer == nil {
@@ -40,7 +41,8 @@ func (h *Host) ask(ctx context.Context) error {
 	if err := h.issueIdentity(ctx); err != nil {
 		return err
 	}
-	return h.findLost(ctx)
+	h.lost, err = h.cluster.FindLost(ctx)
+	return err
 }
 
 // passes reports whether an error of the store at the start is waited out: a shared one
@@ -84,8 +86,7 @@ func (h *Host) waitFor(err error) {
 }
 
 // waiting is what is wrong with a host that waits for its store, beside the state of that.
-func (h *Host) waiting() []string {
-	lines := h.alarms.list()
+func (h *Host) waiting() (lines []string) {
 	if why := h.waits.Load(); why != nil && h.store.Info().State == "ready" {
 		lines = append(lines, "the host is waiting for its store: "+*why)
 	}

@@ -53,7 +53,12 @@ func (h *Host) storeOperations() api.StoreOperations {
 			}
 			return err
 		}
-		o.Recorded, o.Others = h.recordAdoption, h.others
+		o.Recorded, o.Others = h.cluster.RecordAdoption, h.cluster.Others
 	}
 	return o
+}
+
+// watchStore registers the store's alarms and metrics.
+func (h *Host) watchStore() {
+	h.alarms.Poll("store", h.waiting)
 }

@@ -121,6 +121,8 @@ type Info struct {
 
 	// Adoption is the newest one of this data; nil: nobody ever had to.
 	Adoption *Adoption
+
+	Usage Usage
 }
 
 // An Adoption is somebody's word to go on from what a shared store held, although

@@ -563,17 +563,19 @@ func (*GetHostRequest) Descriptor() ([]byte, []int) {
 }
 
 type HostStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	Store         string                 `protobuf:"bytes,3,opt,name=store,proto3" json:"store,omitempty"`                             // embedded, redis
-	Durability    string                 `protobuf:"bytes,4,opt,name=durability,proto3" json:"durability,omitempty"`                   // durable, or "not durable: <why>"
-	StoreState    string                 `protobuf:"bytes,5,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"` // ready, away, foreign: <why>
-	Alarms        []string               `protobuf:"bytes,6,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	OtherHosts    []string               `protobuf:"bytes,7,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
-	Ca            *CAStatus              `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"` // absent: this host issues no identities
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	HostId             string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	Version            string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	Store              string                 `protobuf:"bytes,3,opt,name=store,proto3" json:"store,omitempty"`                             // embedded, redis
+	Durability         string                 `protobuf:"bytes,4,opt,name=durability,proto3" json:"durability,omitempty"`                   // durable, or "not durable: <why>"
+	StoreState         string                 `protobuf:"bytes,5,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"` // ready, away, foreign: <why>
+	Alarms             []string               `protobuf:"bytes,6,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	OtherHosts         []string               `protobuf:"bytes,7,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
+	Ca                 *CAStatus              `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"` // absent: this host issues no identities
+	StoreUsedBytes     uint64                 `protobuf:"varint,9,opt,name=store_used_bytes,json=storeUsedBytes,proto3" json:"store_used_bytes,omitempty"`
+	StoreCapacityBytes uint64                 `protobuf:"varint,10,opt,name=store_capacity_bytes,json=storeCapacityBytes,proto3" json:"store_capacity_bytes,omitempty"` // 0 = unlimited or unknown
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *HostStatus) Reset() {
@@ -660,6 +662,20 @@ func (x *HostStatus) GetCa() *CAStatus {
 		return x.Ca
 	}
 	return nil
+}
+
+func (x *HostStatus) GetStoreUsedBytes() uint64 {
+	if x != nil {
+		return x.StoreUsedBytes
+	}
+	return 0
+}
+
+func (x *HostStatus) GetStoreCapacityBytes() uint64 {
+	if x != nil {
+		return x.StoreCapacityBytes
+	}
+	return 0
 }
 
 type AdoptStoreRequest struct {
@@ -872,6 +888,7 @@ func (x *CheckedChain) GetHead() string {
 
 type BackupStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	ArchiveOnly   bool                   `protobuf:"varint,1,opt,name=archive_only,json=archiveOnly,proto3" json:"archive_only,omitempty"` // only this host's archived audit segments; also works with Redis
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,6 +921,13 @@ func (x *BackupStoreRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BackupStoreRequest.ProtoReflect.Descriptor instead.
 func (*BackupStoreRequest) Descriptor() ([]byte, []int) {
 	return file_dona_v1_host_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *BackupStoreRequest) GetArchiveOnly() bool {
+	if x != nil {
+		return x.ArchiveOnly
+	}
+	return false
 }
 
 type BackupChunk struct {
@@ -1325,7 +1349,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\"\x10\n" +
-	"\x0eGetHostRequest\"\xf2\x01\n" +
+	"\x0eGetHostRequest\"\xce\x02\n" +
 	"\n" +
 	"HostStatus\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x18\n" +
@@ -1339,7 +1363,10 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x06alarms\x18\x06 \x03(\tR\x06alarms\x12\x1f\n" +
 	"\vother_hosts\x18\a \x03(\tR\n" +
 	"otherHosts\x12!\n" +
-	"\x02ca\x18\b \x01(\v2\x11.dona.v1.CAStatusR\x02ca\"+\n" +
+	"\x02ca\x18\b \x01(\v2\x11.dona.v1.CAStatusR\x02ca\x12(\n" +
+	"\x10store_used_bytes\x18\t \x01(\x04R\x0estoreUsedBytes\x120\n" +
+	"\x14store_capacity_bytes\x18\n" +
+	" \x01(\x04R\x12storeCapacityBytes\"+\n" +
 	"\x11AdoptStoreRequest\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"\x13\n" +
 	"\x11CheckStoreRequest\"\x92\x01\n" +
@@ -1351,8 +1378,9 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\fCheckedChain\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x18\n" +
 	"\aentries\x18\x02 \x01(\x04R\aentries\x12\x12\n" +
-	"\x04head\x18\x03 \x01(\tR\x04head\"\x14\n" +
-	"\x12BackupStoreRequest\"9\n" +
+	"\x04head\x18\x03 \x01(\tR\x04head\"7\n" +
+	"\x12BackupStoreRequest\x12!\n" +
+	"\farchive_only\x18\x01 \x01(\bR\varchiveOnly\"9\n" +
 	"\vBackupChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\"w\n" +

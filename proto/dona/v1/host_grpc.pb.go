@@ -117,11 +117,12 @@ type HostAdminClient interface {
 	//
 	// Audit: none.
 	CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreReply, error)
-	// Streams an online backup of the embedded store as of its latest durable commit. The
-	// last chunk carries the digest; without it the backup is incomplete.
+	// Streams an online backup of the embedded store as of its latest durable commit,
+	// followed by the archived audit segments. The last chunk carries the digest;
+	// without it the backup is incomplete.
 	//
 	// Errors:
-	// - FAILED_PRECONDITION: the store is Redis; back up Redis instead.
+	// - FAILED_PRECONDITION: the store is Redis and archive_only is not set.
 	//
 	// Durability: read-only.
 	//
@@ -384,11 +385,12 @@ type HostAdminServer interface {
 	//
 	// Audit: none.
 	CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreReply, error)
-	// Streams an online backup of the embedded store as of its latest durable commit. The
-	// last chunk carries the digest; without it the backup is incomplete.
+	// Streams an online backup of the embedded store as of its latest durable commit,
+	// followed by the archived audit segments. The last chunk carries the digest;
+	// without it the backup is incomplete.
 	//
 	// Errors:
-	// - FAILED_PRECONDITION: the store is Redis; back up Redis instead.
+	// - FAILED_PRECONDITION: the store is Redis and archive_only is not set.
 	//
 	// Durability: read-only.
 	//

@@ -390,6 +390,67 @@ func (x *HostPlugins) GetPlugins() []*HostPlugin {
 	return nil
 }
 
+// job/<name>: the lease of a job that runs on one host at a time.
+type JobLease struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`                           // unique to each term
+	ExpiresMs     int64                  `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // store clock
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobLease) Reset() {
+	*x = JobLease{}
+	mi := &file_state_v1_host_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobLease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobLease) ProtoMessage() {}
+
+func (x *JobLease) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
+func (*JobLease) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *JobLease) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *JobLease) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *JobLease) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
 var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
@@ -423,7 +484,12 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\x05state\x18\x05 \x01(\tR\x05state\x12\x16\n" +
 	"\x06digest\x18\x06 \x01(\tR\x06digest\"=\n" +
 	"\vHostPlugins\x12.\n" +
-	"\aplugins\x18\x01 \x03(\v2\x14.state.v1.HostPluginR\apluginsB\x93\x01\n" +
+	"\aplugins\x18\x01 \x03(\v2\x14.state.v1.HostPluginR\aplugins\"S\n" +
+	"\bJobLease\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMsB\x93\x01\n" +
 	"\fcom.state.v1B\tHostProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -438,7 +504,7 @@ func file_state_v1_host_proto_rawDescGZIP() []byte {
 	return file_state_v1_host_proto_rawDescData
 }
 
-var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_state_v1_host_proto_goTypes = []any{
 	(*HostRecord)(nil),  // 0: state.v1.HostRecord
 	(*Adopted)(nil),     // 1: state.v1.Adopted
@@ -446,6 +512,7 @@ var file_state_v1_host_proto_goTypes = []any{
 	(*Owner)(nil),       // 3: state.v1.Owner
 	(*HostPlugin)(nil),  // 4: state.v1.HostPlugin
 	(*HostPlugins)(nil), // 5: state.v1.HostPlugins
+	(*JobLease)(nil),    // 6: state.v1.JobLease
 }
 var file_state_v1_host_proto_depIdxs = []int32{
 	5, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
@@ -468,7 +535,7 @@ func file_state_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_host_proto_rawDesc), len(file_state_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,4 +1,4 @@
-package host
+package cluster
 
 import (
 	"context"
@@ -18,15 +18,15 @@ const (
 	adoptedRetry  = time.Second
 )
 
-// recordAdoption writes the audit entry of the newest adoption, if it is not there.
+// RecordAdoption writes the audit entry of the newest adoption, if it is not there.
 // An adoption cannot carry its own: before it the store takes no writes. Whoever
 // comes first of all hosts writes it, and it is there once.
-func (h *Host) recordAdoption(ctx context.Context) error {
-	a := h.store.Info().Adoption
+func (n *Node) RecordAdoption(ctx context.Context) error {
+	a := n.store.Info().Adoption
 	if a == nil {
 		return nil
 	}
-	return audit.Guard(h.store).Update(ctx, store.Hard, func(tx store.Tx) error {
+	return audit.Guard(n.store).Update(ctx, store.Hard, func(tx store.Tx) error {
 		var have statev1.Adopted
 		if _, err := store.Load(tx, adoptedKey, &have); err != nil || have.Generation >= a.Generation {
 			return err
@@ -34,19 +34,19 @@ func (h *Host) recordAdoption(ctx context.Context) error {
 		if err := store.Save(tx, adoptedKey, &statev1.Adopted{Generation: a.Generation}); err != nil {
 			return err
 		}
-		return h.ledger.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{
+		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{
 			"reason": a.Reason, "found": a.Found, "generation": strconv.FormatUint(a.Generation, 10),
 		}})
 	})
 }
 
-// recordAdoptions does so for each generation that begins while the host runs, and
+// RecordAdoptions does so for each generation that begins while the host runs, and
 // says again whose the data is. It returns an error when that is somebody else.
-func (h *Host) recordAdoptions(ctx context.Context) error {
-	if !h.shared() {
+func (n *Node) RecordAdoptions(ctx context.Context) error {
+	if !n.o.Shared {
 		return nil
 	}
-	notice := h.store.Watch(ctx, adoptedPrefix) // all fire when there is a new link to the server
+	notice := n.store.Watch(ctx, adoptedPrefix) // all fire when there is a new link to the server
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	done := uint64(0)
@@ -60,20 +60,20 @@ func (h *Host) recordAdoptions(ctx context.Context) error {
 			}
 		case <-retry.C:
 		}
-		a := h.store.Info().Adoption
+		a := n.store.Info().Adoption
 		if a == nil || a.Generation == done {
 			continue
 		}
-		err := h.claim(ctx)
+		err := n.Claim(ctx)
 		if errors.Is(err, errOwned) {
 			return err
 		}
 		if err == nil {
-			err = h.recordAdoption(ctx)
+			err = n.RecordAdoption(ctx)
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("cannot audit the store adoption; will retry", "generation", a.Generation, "error", err)
+				n.o.Logger.Warn("cannot audit the store adoption; will retry", "generation", a.Generation, "error", err)
 			}
 			retry.Reset(adoptedRetry)
 			continue

@@ -1,4 +1,4 @@
-package host
+package cluster
 
 import (
 	"context"
@@ -14,11 +14,11 @@ import (
 // replicasKey is the record of how many replicas hard writes wait for.
 const replicasKey = adoptedPrefix + "replicas"
 
-// recordReplicas writes the audit entry of a change of store.redis.replicas: whoever
+// RecordReplicas writes the audit entry of a change of store.redis.replicas: whoever
 // lowers it gives up some of what hard writes are worth. The first host that starts
 // with another number than the last one that said so writes it.
-func (h *Host) recordReplicas(ctx context.Context) error {
-	if !h.shared() {
+func (n *Node) RecordReplicas(ctx context.Context) error {
+	if !n.o.Shared {
 		return nil
 	}
 	retry := time.NewTimer(0)
@@ -29,31 +29,31 @@ func (h *Host) recordReplicas(ctx context.Context) error {
 			return nil
 		case <-retry.C:
 		}
-		err := h.recordReplicasOnce(ctx)
+		err := n.recordReplicasOnce(ctx)
 		if err == nil {
-			h.saidReplicas.Store(true)
+			n.replicasRecorded.Store(true)
 			return nil
 		}
 		if ctx.Err() == nil && !warned { // the number may be the reason why it cannot be written
-			h.log.Warn("cannot audit changes to store.redis.replicas; will retry", "error", err)
+			n.o.Logger.Warn("cannot audit changes to store.redis.replicas; will retry", "error", err)
 			warned = true
 		}
 		retry.Reset(adoptedRetry)
 	}
 }
 
-func (h *Host) recordReplicasOnce(ctx context.Context) error {
-	return audit.Guard(h.store).Update(ctx, store.Hard, func(tx store.Tx) error {
+func (n *Node) recordReplicasOnce(ctx context.Context) error {
+	return audit.Guard(n.store).Update(ctx, store.Hard, func(tx store.Tx) error {
 		var have statev1.Replicas
 		known, err := store.Load(tx, replicasKey, &have)
-		now := uint32(h.config.RedisReplicas)
+		now := uint32(n.o.Replicas)
 		if err != nil || known > 0 && have.Count == now {
 			return err
 		}
 		if err := store.Save(tx, replicasKey, &statev1.Replicas{Count: now}); err != nil || known == 0 {
 			return err
 		}
-		return h.ledger.Append(tx, audit.HostChain, audit.Entry{Kind: "store.replicas", Actor: "host:" + h.id, Detail: map[string]string{
+		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.replicas", Actor: "host:" + n.o.HostID, Detail: map[string]string{
 			"from": strconv.FormatUint(uint64(have.Count), 10), "to": strconv.FormatUint(uint64(now), 10),
 		}})
 	})

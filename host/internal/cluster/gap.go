@@ -1,4 +1,4 @@
-package host
+package cluster
 
 import (
 	"context"
@@ -12,25 +12,24 @@ import (
 )
 
 // gapKey is the record of a start of this host whose restart grace is not over.
-func (h *Host) gapKey() string { return "gap/" + h.id }
+func (n *Node) gapKey() string { return "gap/" + n.o.HostID }
 
-// findLost sees to it that the feeds learn which revisions a fault of the store may have
+// FindLost sees to it that the feeds learn which revisions a fault of the store may have
 // taken after clients have seen them: those of its opening, and later those of each
 // fail-over, restart or adoption of a shared one.
-func (h *Host) findLost(ctx context.Context) error {
-	after, err := h.gap(ctx)
+func (n *Node) FindLost(ctx context.Context) (func() snapshot.Gap, error) {
+	after, err := n.gap(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	first := h.store.Info().First
-	h.lost = func() snapshot.Gap {
-		info := h.store.Info()
+	first := n.store.Info().First
+	return func() snapshot.Gap {
+		info := n.store.Info()
 		if info.First == first {
 			return snapshot.Gap{After: after, Before: first}
 		}
 		return snapshot.Gap{After: info.Kept, Before: info.First}
-	}
-	return nil
+	}, nil
 }
 
 // gap returns the revision above which a crash before this start may have taken
@@ -38,11 +37,11 @@ func (h *Host) findLost(ctx context.Context) error {
 // the clients of the life before it may still hold what that crash took, and what
 // came back since may be a small part of it. A fail-over that takes the record makes a
 // gap of its own.
-func (h *Host) gap(ctx context.Context) (after uint64, err error) {
-	err = h.store.Update(ctx, h.ownDurability(), func(tx store.Tx) error {
-		after = h.store.Info().Kept
+func (n *Node) gap(ctx context.Context) (after uint64, err error) {
+	err = n.store.Update(ctx, n.StartupDurability(), func(tx store.Tx) error {
+		after = n.store.Info().Kept
 		var g statev1.Gap
-		version, err := store.Load(tx, h.gapKey(), &g)
+		version, err := store.Load(tx, n.gapKey(), &g)
 		if err != nil {
 			return err
 		}
@@ -50,7 +49,7 @@ func (h *Host) gap(ctx context.Context) (after uint64, err error) {
 			after = g.After
 			return nil
 		}
-		return store.Save(tx, h.gapKey(), &statev1.Gap{After: after})
+		return store.Save(tx, n.gapKey(), &statev1.Gap{After: after})
 	})
 	if err != nil {
 		return 0, fmt.Errorf("check for an interrupted startup: %w", err)
@@ -58,20 +57,20 @@ func (h *Host) gap(ctx context.Context) (after uint64, err error) {
 	return after, nil
 }
 
-// closeGap waits for the restart grace and takes the record away. Softly: what
+// CloseGap waits for the restart grace and takes the record away. Softly: what
 // came back in the meantime was written before it and is not lost without it.
-func (h *Host) closeGap(ctx context.Context) error {
-	timer := time.NewTimer(h.config.RestartGrace)
+func (n *Node) CloseGap(ctx context.Context, grace time.Duration) error {
+	timer := time.NewTimer(grace)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return nil
 	case <-timer.C:
 	}
-	err := h.store.Update(ctx, store.Soft, func(tx store.Tx) error { return tx.Delete(h.gapKey()) })
+	err := n.store.Update(ctx, store.Soft, func(tx store.Tx) error { return tx.Delete(n.gapKey()) })
 	if err != nil && ctx.Err() == nil {
 		// The next start is more careful than it has to be.
-		h.log.Warn("cannot persist the end of the restart grace period", "error", err)
+		n.o.Logger.Warn("cannot persist the end of the restart grace period", "error", err)
 	}
 	return nil
 }
