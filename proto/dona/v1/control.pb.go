@@ -4073,6 +4073,7 @@ type SetServicePolicyRequest struct {
 	ProbeConfig     *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
 	ClearResidency  bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
 	HoldNewVariants *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"` // a new variant gets no traffic until a rollout, weight or flag selects it
+	AuditPerBatch   *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`       // audit each client report separately instead of one summary per interval
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4159,6 +4160,13 @@ func (x *SetServicePolicyRequest) GetClearResidency() bool {
 func (x *SetServicePolicyRequest) GetHoldNewVariants() bool {
 	if x != nil && x.HoldNewVariants != nil {
 		return *x.HoldNewVariants
+	}
+	return false
+}
+
+func (x *SetServicePolicyRequest) GetAuditPerBatch() bool {
+	if x != nil && x.AuditPerBatch != nil {
+		return *x.AuditPerBatch
 	}
 	return false
 }
@@ -4540,6 +4548,7 @@ type ServicePolicy struct {
 	Probe           string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
 	ProbeConfig     *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
 	HoldNewVariants bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
+	AuditPerBatch   bool                   `protobuf:"varint,7,opt,name=audit_per_batch,json=auditPerBatch,proto3" json:"audit_per_batch,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4612,6 +4621,13 @@ func (x *ServicePolicy) GetProbeConfig() *structpb.Struct {
 func (x *ServicePolicy) GetHoldNewVariants() bool {
 	if x != nil {
 		return x.HoldNewVariants
+	}
+	return false
+}
+
+func (x *ServicePolicy) GetAuditPerBatch() bool {
+	if x != nil {
+		return x.AuditPerBatch
 	}
 	return false
 }
@@ -5397,15 +5413,16 @@ func (x *ListServicesReply) GetServices() []string {
 }
 
 type AttestationRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                          // a service name, or "@host" or "@pool" for those audit chains
-	FromUnix      int64                  `protobuf:"varint,2,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"`       // 0 = beginning of the log
-	ToUnix        int64                  `protobuf:"varint,3,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`             // 0 = now
-	Nonce         string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                              // echoed in the report
-	FromSeq       uint64                 `protobuf:"varint,5,opt,name=from_seq,json=fromSeq,proto3" json:"from_seq,omitempty"`          // instead of from_unix
-	MaxEntries    uint32                 `protobuf:"varint,6,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"` // 0 = 20,000; continue from the report's next_seq
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                         // a service name, or "@host" or "@pool" for those audit chains
+	FromUnix        int64                  `protobuf:"varint,2,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"`                      // 0 = beginning of the log
+	ToUnix          int64                  `protobuf:"varint,3,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`                            // 0 = now
+	Nonce           string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                                             // echoed in the report
+	FromSeq         uint64                 `protobuf:"varint,5,opt,name=from_seq,json=fromSeq,proto3" json:"from_seq,omitempty"`                         // instead of from_unix
+	MaxEntries      uint32                 `protobuf:"varint,6,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`                // 0 = 20,000; continue from the report's next_seq
+	IncludeEvidence bool                   `protobuf:"varint,7,opt,name=include_evidence,json=includeEvidence,proto3" json:"include_evidence,omitempty"` // also return the evidence that the entries refer to
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *AttestationRequest) Reset() {
@@ -5480,11 +5497,20 @@ func (x *AttestationRequest) GetMaxEntries() uint32 {
 	return 0
 }
 
+func (x *AttestationRequest) GetIncludeEvidence() bool {
+	if x != nil {
+		return x.IncludeEvidence
+	}
+	return false
+}
+
 type AttestationReply struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	ReportJson         []byte                 `protobuf:"bytes,1,opt,name=report_json,json=reportJson,proto3" json:"report_json,omitempty"`
 	Signature          []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`                                                 // Ed25519 signature over the exact bytes of report_json
 	SignerPublicKeyPem []byte                 `protobuf:"bytes,3,opt,name=signer_public_key_pem,json=signerPublicKeyPem,proto3" json:"signer_public_key_pem,omitempty"` // SPKI; a verifier pins its own copy
+	Evidence           [][]byte               `protobuf:"bytes,4,rep,name=evidence,proto3" json:"evidence,omitempty"`                                                   // with include_evidence; entries identify each item by its SHA-256
+	Omitted            string                 `protobuf:"bytes,5,opt,name=omitted,proto3" json:"omitted,omitempty"`                                                     // which requested entries are expired or unavailable, and where they were archived
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -5538,6 +5564,20 @@ func (x *AttestationReply) GetSignerPublicKeyPem() []byte {
 		return x.SignerPublicKeyPem
 	}
 	return nil
+}
+
+func (x *AttestationReply) GetEvidence() [][]byte {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *AttestationReply) GetOmitted() string {
+	if x != nil {
+		return x.Omitted
+	}
+	return ""
 }
 
 var File_dona_v1_control_proto protoreflect.FileDescriptor
@@ -5949,7 +5989,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x8b\x03\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xcc\x03\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -5958,8 +5998,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05probe\x18\x05 \x01(\tR\x05probe\x12:\n" +
 	"\fprobe_config\x18\x06 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12'\n" +
 	"\x0fclear_residency\x18\a \x01(\bR\x0eclearResidency\x12/\n" +
-	"\x11hold_new_variants\x18\b \x01(\bH\x00R\x0fholdNewVariants\x88\x01\x01B\x14\n" +
-	"\x12_hold_new_variants\",\n" +
+	"\x11hold_new_variants\x18\b \x01(\bH\x00R\x0fholdNewVariants\x88\x01\x01\x12+\n" +
+	"\x0faudit_per_batch\x18\t \x01(\bH\x01R\rauditPerBatch\x88\x01\x01B\x14\n" +
+	"\x12_hold_new_variantsB\x12\n" +
+	"\x10_audit_per_batch\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"\xfc\x04\n" +
 	"\vStatusReply\x12/\n" +
@@ -6000,14 +6042,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xa3\x02\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcb\x02\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x03 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\x12\x14\n" +
 	"\x05probe\x18\x04 \x01(\tR\x05probe\x12:\n" +
 	"\fprobe_config\x18\x05 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12*\n" +
-	"\x11hold_new_variants\x18\x06 \x01(\bR\x0fholdNewVariants\"\xa3\x01\n" +
+	"\x11hold_new_variants\x18\x06 \x01(\bR\x0fholdNewVariants\x12&\n" +
+	"\x0faudit_per_batch\x18\a \x01(\bR\rauditPerBatch\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
@@ -6055,7 +6098,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x15\n" +
 	"\x13ListServicesRequest\"/\n" +
 	"\x11ListServicesReply\x12\x1a\n" +
-	"\bservices\x18\x01 \x03(\tR\bservices\"\xb6\x01\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\"\xe1\x01\n" +
 	"\x12AttestationRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tfrom_unix\x18\x02 \x01(\x03R\bfromUnix\x12\x17\n" +
@@ -6063,12 +6106,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05nonce\x18\x04 \x01(\tR\x05nonce\x12\x19\n" +
 	"\bfrom_seq\x18\x05 \x01(\x04R\afromSeq\x12\x1f\n" +
 	"\vmax_entries\x18\x06 \x01(\rR\n" +
-	"maxEntries\"\x84\x01\n" +
+	"maxEntries\x12)\n" +
+	"\x10include_evidence\x18\a \x01(\bR\x0fincludeEvidence\"\xba\x01\n" +
 	"\x10AttestationReply\x12\x1f\n" +
 	"\vreport_json\x18\x01 \x01(\fR\n" +
 	"reportJson\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
-	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem*\x9b\x01\n" +
+	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
+	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted*\x9b\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REASON_TARGETING_MATCH\x10\x01\x12\x10\n" +

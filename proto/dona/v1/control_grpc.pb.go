@@ -114,11 +114,13 @@ type ControlPlaneClient interface {
 	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
 	//     identical.
 	//   - ABORTED: a higher sequence was already received.
+	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
-	// Durability: durable if the batch has audit events, otherwise best-effort.
+	// Durability: decisions and exposures are durable; call statistics are best-effort.
 	//
-	// Audit: one `call.decision` per group of identical decisions; per service, one
-	// `flag.exposure`, and `stats.gap` if sequences were skipped.
+	// Audit: per service and summary interval, one `call.decision` per rule, region and
+	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
+	// violations, and reports for services with audit_per_batch, are chained immediately.
 	ReportStats(ctx context.Context, in *StatsBatch, opts ...grpc.CallOption) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
@@ -395,15 +397,16 @@ type ControlPlaneClient interface {
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
-	// continue from the report's next_seq.
+	// continue from the report's next_seq. Pending counts are chained first, and archived
+	// entries are included.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
 	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
 	//     exceeds 20,000.
 	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or has been
-	//     archived to segment files; reason `audit`: the log is corrupt, so the host does
+	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
+	//     segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
 	//     not sign it.
 	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
 	//     the store is not accepting writes.
@@ -762,11 +765,13 @@ type ControlPlaneServer interface {
 	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
 	//     identical.
 	//   - ABORTED: a higher sequence was already received.
+	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
-	// Durability: durable if the batch has audit events, otherwise best-effort.
+	// Durability: decisions and exposures are durable; call statistics are best-effort.
 	//
-	// Audit: one `call.decision` per group of identical decisions; per service, one
-	// `flag.exposure`, and `stats.gap` if sequences were skipped.
+	// Audit: per service and summary interval, one `call.decision` per rule, region and
+	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
+	// violations, and reports for services with audit_per_batch, are chained immediately.
 	ReportStats(context.Context, *StatsBatch) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
@@ -1043,15 +1048,16 @@ type ControlPlaneServer interface {
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
-	// continue from the report's next_seq.
+	// continue from the report's next_seq. Pending counts are chained first, and archived
+	// entries are included.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
 	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
 	//     exceeds 20,000.
 	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or has been
-	//     archived to segment files; reason `audit`: the log is corrupt, so the host does
+	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
+	//     segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
 	//     not sign it.
 	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
 	//     the store is not accepting writes.

@@ -1302,6 +1302,238 @@ func (x *CAStatus) GetOldLastLeafExpiresUnix() int64 {
 	return 0
 }
 
+type PruneAuditRequest struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                                    // a service, "@host" or "@pool"; empty = all chains
+	OlderThanSeconds *uint32                `protobuf:"varint,2,opt,name=older_than_seconds,json=olderThanSeconds,proto3,oneof" json:"older_than_seconds,omitempty"` // required
+	Delete           bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`                                                     // also delete segments that contain only older entries, on all hosts
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *PruneAuditRequest) Reset() {
+	*x = PruneAuditRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneAuditRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneAuditRequest) ProtoMessage() {}
+
+func (x *PruneAuditRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneAuditRequest.ProtoReflect.Descriptor instead.
+func (*PruneAuditRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *PruneAuditRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *PruneAuditRequest) GetOlderThanSeconds() uint32 {
+	if x != nil && x.OlderThanSeconds != nil {
+		return *x.OlderThanSeconds
+	}
+	return 0
+}
+
+func (x *PruneAuditRequest) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+type PruneAuditReply struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ArchivedEntries uint64                 `protobuf:"varint,1,opt,name=archived_entries,json=archivedEntries,proto3" json:"archived_entries,omitempty"`
+	DeletedEntries  uint64                 `protobuf:"varint,2,opt,name=deleted_entries,json=deletedEntries,proto3" json:"deleted_entries,omitempty"`
+	More            bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"` // the host stopped at its time limit; repeat the call
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *PruneAuditReply) Reset() {
+	*x = PruneAuditReply{}
+	mi := &file_dona_v1_host_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneAuditReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneAuditReply) ProtoMessage() {}
+
+func (x *PruneAuditReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneAuditReply.ProtoReflect.Descriptor instead.
+func (*PruneAuditReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *PruneAuditReply) GetArchivedEntries() uint64 {
+	if x != nil {
+		return x.ArchivedEntries
+	}
+	return 0
+}
+
+func (x *PruneAuditReply) GetDeletedEntries() uint64 {
+	if x != nil {
+		return x.DeletedEntries
+	}
+	return 0
+}
+
+func (x *PruneAuditReply) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+type ReadAuditFileRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chain         string                 `protobuf:"bytes,1,opt,name=chain,proto3" json:"chain,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // such as 1-5000.ndjson.gz
+	Offset        uint32                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadAuditFileRequest) Reset() {
+	*x = ReadAuditFileRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadAuditFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadAuditFileRequest) ProtoMessage() {}
+
+func (x *ReadAuditFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadAuditFileRequest.ProtoReflect.Descriptor instead.
+func (*ReadAuditFileRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ReadAuditFileRequest) GetChain() string {
+	if x != nil {
+		return x.Chain
+	}
+	return ""
+}
+
+func (x *ReadAuditFileRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReadAuditFileRequest) GetOffset() uint32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+type ReadAuditFileReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"` // at most 1 MiB
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadAuditFileReply) Reset() {
+	*x = ReadAuditFileReply{}
+	mi := &file_dona_v1_host_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadAuditFileReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadAuditFileReply) ProtoMessage() {}
+
+func (x *ReadAuditFileReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadAuditFileReply.ProtoReflect.Descriptor instead.
+func (*ReadAuditFileReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ReadAuditFileReply) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ReadAuditFileReply) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 var File_dona_v1_host_proto protoreflect.FileDescriptor
 
 const file_dona_v1_host_proto_rawDesc = "" +
@@ -1410,7 +1642,23 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x0fprepared_key_id\x18\x02 \x01(\tR\rpreparedKeyId\x12\x1c\n" +
 	"\n" +
 	"old_key_id\x18\x03 \x01(\tR\boldKeyId\x12:\n" +
-	"\x1aold_last_leaf_expires_unix\x18\x04 \x01(\x03R\x16oldLastLeafExpiresUnix2\xe6\x05\n" +
+	"\x1aold_last_leaf_expires_unix\x18\x04 \x01(\x03R\x16oldLastLeafExpiresUnix\"\x8f\x01\n" +
+	"\x11PruneAuditRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x121\n" +
+	"\x12older_than_seconds\x18\x02 \x01(\rH\x00R\x10olderThanSeconds\x88\x01\x01\x12\x16\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06deleteB\x15\n" +
+	"\x13_older_than_seconds\"y\n" +
+	"\x0fPruneAuditReply\x12)\n" +
+	"\x10archived_entries\x18\x01 \x01(\x04R\x0farchivedEntries\x12'\n" +
+	"\x0fdeleted_entries\x18\x02 \x01(\x04R\x0edeletedEntries\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"X\n" +
+	"\x14ReadAuditFileRequest\x12\x14\n" +
+	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\rR\x06offset\"<\n" +
+	"\x12ReadAuditFileReply\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more2\xf7\x06\n" +
 	"\tHostAdmin\x12E\n" +
 	"\vListPlugins\x12\x1b.dona.v1.ListPluginsRequest\x1a\x19.dona.v1.ListPluginsReply\x12=\n" +
 	"\fReloadPlugin\x12\x16.dona.v1.PluginRequest\x1a\x15.dona.v1.PluginStatus\x12<\n" +
@@ -1425,7 +1673,10 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\vCreateToken\x12\x1b.dona.v1.CreateTokenRequest\x1a\x19.dona.v1.CreateTokenReply\x12E\n" +
 	"\vRevokeToken\x12\x1b.dona.v1.RevokeTokenRequest\x1a\x19.dona.v1.RevokeTokenReply\x12;\n" +
 	"\n" +
-	"RolloverCA\x12\x1a.dona.v1.RolloverCARequest\x1a\x11.dona.v1.CAStatusB\x8c\x01\n" +
+	"RolloverCA\x12\x1a.dona.v1.RolloverCARequest\x1a\x11.dona.v1.CAStatus\x12B\n" +
+	"\n" +
+	"PruneAudit\x12\x1a.dona.v1.PruneAuditRequest\x1a\x18.dona.v1.PruneAuditReply\x12K\n" +
+	"\rReadAuditFile\x12\x1d.dona.v1.ReadAuditFileRequest\x1a\x1b.dona.v1.ReadAuditFileReplyB\x8c\x01\n" +
 	"\vcom.dona.v1B\tHostProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
 var (
@@ -1441,7 +1692,7 @@ func file_dona_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_dona_v1_host_proto_goTypes = []any{
 	(RolloverCARequest_Step)(0),   // 0: dona.v1.RolloverCARequest.Step
 	(*ListPluginsRequest)(nil),    // 1: dona.v1.ListPluginsRequest
@@ -1464,6 +1715,10 @@ var file_dona_v1_host_proto_goTypes = []any{
 	(*RevokeTokenReply)(nil),      // 18: dona.v1.RevokeTokenReply
 	(*RolloverCARequest)(nil),     // 19: dona.v1.RolloverCARequest
 	(*CAStatus)(nil),              // 20: dona.v1.CAStatus
+	(*PruneAuditRequest)(nil),     // 21: dona.v1.PruneAuditRequest
+	(*PruneAuditReply)(nil),       // 22: dona.v1.PruneAuditReply
+	(*ReadAuditFileRequest)(nil),  // 23: dona.v1.ReadAuditFileRequest
+	(*ReadAuditFileReply)(nil),    // 24: dona.v1.ReadAuditFileReply
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
@@ -1482,19 +1737,23 @@ var file_dona_v1_host_proto_depIdxs = []int32{
 	15, // 13: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
 	17, // 14: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
 	19, // 15: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	2,  // 16: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 17: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 18: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 19: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 20: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 21: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 22: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	14, // 23: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	16, // 24: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	18, // 25: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	20, // 26: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	16, // [16:27] is the sub-list for method output_type
-	5,  // [5:16] is the sub-list for method input_type
+	21, // 16: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
+	23, // 17: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
+	2,  // 18: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 19: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 20: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 21: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 22: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 23: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 24: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	14, // 25: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	16, // 26: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	18, // 27: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	20, // 28: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	22, // 29: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
+	24, // 30: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
+	18, // [18:31] is the sub-list for method output_type
+	5,  // [5:18] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -1505,13 +1764,14 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
+	file_dona_v1_host_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_host_proto_rawDesc), len(file_dona_v1_host_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

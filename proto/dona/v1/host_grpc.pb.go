@@ -30,6 +30,8 @@ const (
 	HostAdmin_CreateToken_FullMethodName    = "/dona.v1.HostAdmin/CreateToken"
 	HostAdmin_RevokeToken_FullMethodName    = "/dona.v1.HostAdmin/RevokeToken"
 	HostAdmin_RolloverCA_FullMethodName     = "/dona.v1.HostAdmin/RolloverCA"
+	HostAdmin_PruneAudit_FullMethodName     = "/dona.v1.HostAdmin/PruneAudit"
+	HostAdmin_ReadAuditFile_FullMethodName  = "/dona.v1.HostAdmin/ReadAuditFile"
 )
 
 // HostAdminClient is the client API for HostAdmin service.
@@ -162,6 +164,28 @@ type HostAdminClient interface {
 	//
 	// Audit: `ca.rollover`.
 	RolloverCA(ctx context.Context, in *RolloverCARequest, opts ...grpc.CallOption) (*CAStatus, error)
+	// Archives old audit entries now and, if requested, deletes old archive segments.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service is invalid, or older_than_seconds is unset.
+	// - NOT_FOUND: the service has no audit chain.
+	// - FAILED_PRECONDITION: a chain is corrupt or a segment cannot be written.
+	//
+	// Durability: durable.
+	//
+	// Audit: `audit.expire` in the @host chain for each deleted range.
+	PruneAudit(ctx context.Context, in *PruneAuditRequest, opts ...grpc.CallOption) (*PruneAuditReply, error)
+	// Reads part of a file in this host's audit archive. Hosts that share a store use it
+	// to copy segments from each other.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the chain or file name is invalid.
+	// - NOT_FOUND: this host does not have the file.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ReadAuditFile(ctx context.Context, in *ReadAuditFileRequest, opts ...grpc.CallOption) (*ReadAuditFileReply, error)
 }
 
 type hostAdminClient struct {
@@ -300,6 +324,26 @@ func (c *hostAdminClient) RolloverCA(ctx context.Context, in *RolloverCARequest,
 	return out, nil
 }
 
+func (c *hostAdminClient) PruneAudit(ctx context.Context, in *PruneAuditRequest, opts ...grpc.CallOption) (*PruneAuditReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PruneAuditReply)
+	err := c.cc.Invoke(ctx, HostAdmin_PruneAudit_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *hostAdminClient) ReadAuditFile(ctx context.Context, in *ReadAuditFileRequest, opts ...grpc.CallOption) (*ReadAuditFileReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadAuditFileReply)
+	err := c.cc.Invoke(ctx, HostAdmin_ReadAuditFile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HostAdminServer is the server API for HostAdmin service.
 // All implementations must embed UnimplementedHostAdminServer
 // for forward compatibility.
@@ -430,6 +474,28 @@ type HostAdminServer interface {
 	//
 	// Audit: `ca.rollover`.
 	RolloverCA(context.Context, *RolloverCARequest) (*CAStatus, error)
+	// Archives old audit entries now and, if requested, deletes old archive segments.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service is invalid, or older_than_seconds is unset.
+	// - NOT_FOUND: the service has no audit chain.
+	// - FAILED_PRECONDITION: a chain is corrupt or a segment cannot be written.
+	//
+	// Durability: durable.
+	//
+	// Audit: `audit.expire` in the @host chain for each deleted range.
+	PruneAudit(context.Context, *PruneAuditRequest) (*PruneAuditReply, error)
+	// Reads part of a file in this host's audit archive. Hosts that share a store use it
+	// to copy segments from each other.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the chain or file name is invalid.
+	// - NOT_FOUND: this host does not have the file.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ReadAuditFile(context.Context, *ReadAuditFileRequest) (*ReadAuditFileReply, error)
 	mustEmbedUnimplementedHostAdminServer()
 }
 
@@ -472,6 +538,12 @@ func (UnimplementedHostAdminServer) RevokeToken(context.Context, *RevokeTokenReq
 }
 func (UnimplementedHostAdminServer) RolloverCA(context.Context, *RolloverCARequest) (*CAStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method RolloverCA not implemented")
+}
+func (UnimplementedHostAdminServer) PruneAudit(context.Context, *PruneAuditRequest) (*PruneAuditReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method PruneAudit not implemented")
+}
+func (UnimplementedHostAdminServer) ReadAuditFile(context.Context, *ReadAuditFileRequest) (*ReadAuditFileReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadAuditFile not implemented")
 }
 func (UnimplementedHostAdminServer) mustEmbedUnimplementedHostAdminServer() {}
 func (UnimplementedHostAdminServer) testEmbeddedByValue()                   {}
@@ -678,6 +750,42 @@ func _HostAdmin_RolloverCA_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HostAdmin_PruneAudit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PruneAuditRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).PruneAudit(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_PruneAudit_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).PruneAudit(ctx, req.(*PruneAuditRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HostAdmin_ReadAuditFile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadAuditFileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).ReadAuditFile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_ReadAuditFile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).ReadAuditFile(ctx, req.(*ReadAuditFileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // HostAdmin_ServiceDesc is the grpc.ServiceDesc for HostAdmin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -720,6 +828,14 @@ var HostAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RolloverCA",
 			Handler:    _HostAdmin_RolloverCA_Handler,
+		},
+		{
+			MethodName: "PruneAudit",
+			Handler:    _HostAdmin_PruneAudit_Handler,
+		},
+		{
+			MethodName: "ReadAuditFile",
+			Handler:    _HostAdmin_ReadAuditFile_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -23,10 +23,14 @@ const (
 
 // audit/<chain>/head. The lines themselves are the log audit/<chain>.
 type ChainHead struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Hash          []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"` // SHA-256 of the newest line
-	TimeMs        int64                  `protobuf:"varint,3,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Seq    uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Hash   []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"` // SHA-256 of the newest line
+	TimeMs int64                  `protobuf:"varint,3,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// Size of the stored entries from sized_from on, with their evidence. Both are 0 if
+	// the head was last written by a host that does not track sizes.
+	Bytes         uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	SizedFrom     uint64 `protobuf:"varint,5,opt,name=sized_from,json=sizedFrom,proto3" json:"sized_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -78,6 +82,20 @@ func (x *ChainHead) GetHash() []byte {
 func (x *ChainHead) GetTimeMs() int64 {
 	if x != nil {
 		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *ChainHead) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ChainHead) GetSizedFrom() uint64 {
+	if x != nil {
+		return x.SizedFrom
 	}
 	return 0
 }
@@ -181,6 +199,7 @@ func (x *AttestationKey) GetKeyId() string {
 }
 
 // audit/<chain>/segments: entries that are in segment files and not in the log.
+// audit/<chain>/expired: entries whose segment files were deleted.
 type ChainSegments struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LastSeq       uint64                 `protobuf:"varint,1,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
@@ -233,15 +252,140 @@ func (x *ChainSegments) GetLastHash() []byte {
 	return nil
 }
 
+// audit/<chain>/pending/<host>: counts that one host has acknowledged and that are not
+// chained yet. Index audit/pending, member "<chain> <host>", score first_ms.
+type PendingCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FirstMs       int64                  `protobuf:"varint,1,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"` // store clock at the first and the latest report
+	LastMs        int64                  `protobuf:"varint,2,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	Counts        []*PendingCount        `protobuf:"bytes,3,rep,name=counts,proto3" json:"counts,omitempty"` // sorted by key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingCounts) Reset() {
+	*x = PendingCounts{}
+	mi := &file_state_v1_audit_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingCounts) ProtoMessage() {}
+
+func (x *PendingCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_audit_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingCounts.ProtoReflect.Descriptor instead.
+func (*PendingCounts) Descriptor() ([]byte, []int) {
+	return file_state_v1_audit_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PendingCounts) GetFirstMs() int64 {
+	if x != nil {
+		return x.FirstMs
+	}
+	return 0
+}
+
+func (x *PendingCounts) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *PendingCounts) GetCounts() []*PendingCount {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+type PendingCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // the entry kind and its dimensions, separated by spaces
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	ConfigVersion uint64                 `protobuf:"varint,3,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // the highest reported
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingCount) Reset() {
+	*x = PendingCount{}
+	mi := &file_state_v1_audit_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingCount) ProtoMessage() {}
+
+func (x *PendingCount) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_audit_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingCount.ProtoReflect.Descriptor instead.
+func (*PendingCount) Descriptor() ([]byte, []int) {
+	return file_state_v1_audit_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PendingCount) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *PendingCount) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *PendingCount) GetConfigVersion() uint64 {
+	if x != nil {
+		return x.ConfigVersion
+	}
+	return 0
+}
+
 var File_state_v1_audit_proto protoreflect.FileDescriptor
 
 const file_state_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/audit.proto\x12\bstate.v1\"J\n" +
+	"\x14state/v1/audit.proto\x12\bstate.v1\"\x7f\n" +
 	"\tChainHead\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12\x17\n" +
-	"\atime_ms\x18\x03 \x01(\x03R\x06timeMs\"6\n" +
+	"\atime_ms\x18\x03 \x01(\x03R\x06timeMs\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"sized_from\x18\x05 \x01(\x04R\tsizedFrom\"6\n" +
 	"\fEvidenceBlob\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"'\n" +
@@ -249,7 +393,15 @@ const file_state_v1_audit_proto_rawDesc = "" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\"G\n" +
 	"\rChainSegments\x12\x19\n" +
 	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\x12\x1b\n" +
-	"\tlast_hash\x18\x02 \x01(\fR\blastHashB\x94\x01\n" +
+	"\tlast_hash\x18\x02 \x01(\fR\blastHash\"s\n" +
+	"\rPendingCounts\x12\x19\n" +
+	"\bfirst_ms\x18\x01 \x01(\x03R\afirstMs\x12\x17\n" +
+	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\x12.\n" +
+	"\x06counts\x18\x03 \x03(\v2\x16.state.v1.PendingCountR\x06counts\"]\n" +
+	"\fPendingCount\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12%\n" +
+	"\x0econfig_version\x18\x03 \x01(\x04R\rconfigVersionB\x94\x01\n" +
 	"\fcom.state.v1B\n" +
 	"AuditProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
@@ -265,19 +417,22 @@ func file_state_v1_audit_proto_rawDescGZIP() []byte {
 	return file_state_v1_audit_proto_rawDescData
 }
 
-var file_state_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_state_v1_audit_proto_goTypes = []any{
 	(*ChainHead)(nil),      // 0: state.v1.ChainHead
 	(*EvidenceBlob)(nil),   // 1: state.v1.EvidenceBlob
 	(*AttestationKey)(nil), // 2: state.v1.AttestationKey
 	(*ChainSegments)(nil),  // 3: state.v1.ChainSegments
+	(*PendingCounts)(nil),  // 4: state.v1.PendingCounts
+	(*PendingCount)(nil),   // 5: state.v1.PendingCount
 }
 var file_state_v1_audit_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	5, // 0: state.v1.PendingCounts.counts:type_name -> state.v1.PendingCount
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_audit_proto_init() }
@@ -291,7 +446,7 @@ func file_state_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_audit_proto_rawDesc), len(file_state_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
