@@ -178,6 +178,11 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_RevokeToken_FullMethodName:    admin(),
 	donav1.HostAdmin_RolloverCA_FullMethodName:     admin(),
 
+	donav1.HostAdmin_ListTokens_FullMethodName:        admin(),
+	donav1.HostAdmin_ListIdentities_FullMethodName:    admin(),
+	donav1.HostAdmin_RevokeIdentity_FullMethodName:    admin(),
+	donav1.HostAdmin_ReinstateIdentity_FullMethodName: admin(),
+
 	// All instances of a service are one identity: 10,000 of them renew SVIDs of an hour
 	// 5.6 times a second, and some of them start at once.
 	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Admin, Host}, Object: "service or path", MaxBytes: bootstrapMessage, Rate: 10, Burst: 600, Class: Control},

@@ -67,6 +67,8 @@ var kinds = func() map[string][]string {
 		"shared.set":         "consumers allowed_regions",
 		"shared.delete":      "consumers allowed_regions",
 		"svid.issue":         "spiffe_id serial not_after_ms via asked",
+		"svid.revoke":        "spiffe_id reason",
+		"svid.reinstate":     "spiffe_id",
 		"token.create":       "token_id uses spiffe_id not_after_ms",
 		"token.revoke":       "token_id",
 		"ca.rollover":        "step key_id",

@@ -73,7 +73,7 @@ func (x RolloverCARequest_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloverCARequest_Step.Descriptor instead.
 func (RolloverCARequest_Step) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{18, 0}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type ListPluginsRequest struct {
@@ -1190,16 +1190,442 @@ func (*RevokeTokenReply) Descriptor() ([]byte, []int) {
 	return file_dona_v1_host_proto_rawDescGZIP(), []int{17}
 }
 
+type ListTokensRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensRequest) Reset() {
+	*x = ListTokensRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensRequest) ProtoMessage() {}
+
+func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
+func (*ListTokensRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{18}
+}
+
+type ListTokensReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tokens        []*BootstrapTokenInfo  `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"` // earliest expiry first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensReply) Reset() {
+	*x = ListTokensReply{}
+	mi := &file_dona_v1_host_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensReply) ProtoMessage() {}
+
+func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensReply.ProtoReflect.Descriptor instead.
+func (*ListTokensReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListTokensReply) GetTokens() []*BootstrapTokenInfo {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+type BootstrapTokenInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TokenId       string                 `protobuf:"bytes,1,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	SpiffeId      string                 `protobuf:"bytes,2,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	ExpiresUnix   int64                  `protobuf:"varint,3,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
+	UsesLeft      uint32                 `protobuf:"varint,4,opt,name=uses_left,json=usesLeft,proto3" json:"uses_left,omitempty"`
+	CreatedBy     string                 `protobuf:"bytes,5,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BootstrapTokenInfo) Reset() {
+	*x = BootstrapTokenInfo{}
+	mi := &file_dona_v1_host_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BootstrapTokenInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BootstrapTokenInfo) ProtoMessage() {}
+
+func (x *BootstrapTokenInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BootstrapTokenInfo.ProtoReflect.Descriptor instead.
+func (*BootstrapTokenInfo) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *BootstrapTokenInfo) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
+}
+
+func (x *BootstrapTokenInfo) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *BootstrapTokenInfo) GetExpiresUnix() int64 {
+	if x != nil {
+		return x.ExpiresUnix
+	}
+	return 0
+}
+
+func (x *BootstrapTokenInfo) GetUsesLeft() uint32 {
+	if x != nil {
+		return x.UsesLeft
+	}
+	return 0
+}
+
+func (x *BootstrapTokenInfo) GetCreatedBy() string {
+	if x != nil {
+		return x.CreatedBy
+	}
+	return ""
+}
+
+type ListIdentitiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIdentitiesRequest) Reset() {
+	*x = ListIdentitiesRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIdentitiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIdentitiesRequest) ProtoMessage() {}
+
+func (x *ListIdentitiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIdentitiesRequest.ProtoReflect.Descriptor instead.
+func (*ListIdentitiesRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{21}
+}
+
+type ListIdentitiesReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Identities    []*IdentityInfo        `protobuf:"bytes,1,rep,name=identities,proto3" json:"identities,omitempty"` // sorted by spiffe_id
+	Truncated     bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`  // more than 10,000 identities have an SVID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIdentitiesReply) Reset() {
+	*x = ListIdentitiesReply{}
+	mi := &file_dona_v1_host_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIdentitiesReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIdentitiesReply) ProtoMessage() {}
+
+func (x *ListIdentitiesReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIdentitiesReply.ProtoReflect.Descriptor instead.
+func (*ListIdentitiesReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ListIdentitiesReply) GetIdentities() []*IdentityInfo {
+	if x != nil {
+		return x.Identities
+	}
+	return nil
+}
+
+func (x *ListIdentitiesReply) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+type IdentityInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	ExpiresUnix   int64                  `protobuf:"varint,2,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"` // of its longest-lived SVID; 0 = none is recorded
+	EnrolledBy    string                 `protobuf:"bytes,3,opt,name=enrolled_by,json=enrolledBy,proto3" json:"enrolled_by,omitempty"`     // creator of the last token redeemed for it
+	RevokedUnix   int64                  `protobuf:"varint,4,opt,name=revoked_unix,json=revokedUnix,proto3" json:"revoked_unix,omitempty"` // 0 = not revoked
+	RevokedBy     string                 `protobuf:"bytes,5,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
+	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentityInfo) Reset() {
+	*x = IdentityInfo{}
+	mi := &file_dona_v1_host_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityInfo) ProtoMessage() {}
+
+func (x *IdentityInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityInfo.ProtoReflect.Descriptor instead.
+func (*IdentityInfo) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *IdentityInfo) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *IdentityInfo) GetExpiresUnix() int64 {
+	if x != nil {
+		return x.ExpiresUnix
+	}
+	return 0
+}
+
+func (x *IdentityInfo) GetEnrolledBy() string {
+	if x != nil {
+		return x.EnrolledBy
+	}
+	return ""
+}
+
+func (x *IdentityInfo) GetRevokedUnix() int64 {
+	if x != nil {
+		return x.RevokedUnix
+	}
+	return 0
+}
+
+func (x *IdentityInfo) GetRevokedBy() string {
+	if x != nil {
+		return x.RevokedBy
+	}
+	return ""
+}
+
+func (x *IdentityInfo) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type RevokeIdentityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"` // or only its path, such as "admin/alice"
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                     // optional, at most 256 bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeIdentityRequest) Reset() {
+	*x = RevokeIdentityRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeIdentityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeIdentityRequest) ProtoMessage() {}
+
+func (x *RevokeIdentityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeIdentityRequest.ProtoReflect.Descriptor instead.
+func (*RevokeIdentityRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RevokeIdentityRequest) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *RevokeIdentityRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type ReinstateIdentityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"` // or only its path
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReinstateIdentityRequest) Reset() {
+	*x = ReinstateIdentityRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReinstateIdentityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReinstateIdentityRequest) ProtoMessage() {}
+
+func (x *ReinstateIdentityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReinstateIdentityRequest.ProtoReflect.Descriptor instead.
+func (*ReinstateIdentityRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ReinstateIdentityRequest) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
 type RolloverCARequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          RolloverCARequest_Step `protobuf:"varint,1,opt,name=step,proto3,enum=dona.v1.RolloverCARequest_Step" json:"step,omitempty"`
+	Existing      bool                   `protobuf:"varint,2,opt,name=existing,proto3" json:"existing,omitempty"` // STEP_PREPARE: use the unused CA in the host's ca directory
+	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`       // STEP_RETIRE: do not wait for the old CA's SVIDs to expire
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RolloverCARequest) Reset() {
 	*x = RolloverCARequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[18]
+	mi := &file_dona_v1_host_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1637,7 @@ func (x *RolloverCARequest) String() string {
 func (*RolloverCARequest) ProtoMessage() {}
 
 func (x *RolloverCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[18]
+	mi := &file_dona_v1_host_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1650,7 @@ func (x *RolloverCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloverCARequest.ProtoReflect.Descriptor instead.
 func (*RolloverCARequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RolloverCARequest) GetStep() RolloverCARequest_Step {
@@ -1232,6 +1658,20 @@ func (x *RolloverCARequest) GetStep() RolloverCARequest_Step {
 		return x.Step
 	}
 	return RolloverCARequest_STEP_UNSPECIFIED
+}
+
+func (x *RolloverCARequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
+}
+
+func (x *RolloverCARequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type CAStatus struct {
@@ -1246,7 +1686,7 @@ type CAStatus struct {
 
 func (x *CAStatus) Reset() {
 	*x = CAStatus{}
-	mi := &file_dona_v1_host_proto_msgTypes[19]
+	mi := &file_dona_v1_host_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1698,7 @@ func (x *CAStatus) String() string {
 func (*CAStatus) ProtoMessage() {}
 
 func (x *CAStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[19]
+	mi := &file_dona_v1_host_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1711,7 @@ func (x *CAStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CAStatus.ProtoReflect.Descriptor instead.
 func (*CAStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CAStatus) GetActiveKeyId() string {
@@ -1313,7 +1753,7 @@ type PruneAuditRequest struct {
 
 func (x *PruneAuditRequest) Reset() {
 	*x = PruneAuditRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[20]
+	mi := &file_dona_v1_host_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1765,7 @@ func (x *PruneAuditRequest) String() string {
 func (*PruneAuditRequest) ProtoMessage() {}
 
 func (x *PruneAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[20]
+	mi := &file_dona_v1_host_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1778,7 @@ func (x *PruneAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditRequest.ProtoReflect.Descriptor instead.
 func (*PruneAuditRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PruneAuditRequest) GetService() string {
@@ -1373,7 +1813,7 @@ type PruneAuditReply struct {
 
 func (x *PruneAuditReply) Reset() {
 	*x = PruneAuditReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[21]
+	mi := &file_dona_v1_host_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1825,7 @@ func (x *PruneAuditReply) String() string {
 func (*PruneAuditReply) ProtoMessage() {}
 
 func (x *PruneAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[21]
+	mi := &file_dona_v1_host_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1838,7 @@ func (x *PruneAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditReply.ProtoReflect.Descriptor instead.
 func (*PruneAuditReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PruneAuditReply) GetArchivedEntries() uint64 {
@@ -1433,7 +1873,7 @@ type ReadAuditFileRequest struct {
 
 func (x *ReadAuditFileRequest) Reset() {
 	*x = ReadAuditFileRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[22]
+	mi := &file_dona_v1_host_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1445,7 +1885,7 @@ func (x *ReadAuditFileRequest) String() string {
 func (*ReadAuditFileRequest) ProtoMessage() {}
 
 func (x *ReadAuditFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[22]
+	mi := &file_dona_v1_host_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1458,7 +1898,7 @@ func (x *ReadAuditFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditFileRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditFileRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadAuditFileRequest) GetChain() string {
@@ -1492,7 +1932,7 @@ type ReadAuditFileReply struct {
 
 func (x *ReadAuditFileReply) Reset() {
 	*x = ReadAuditFileReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[23]
+	mi := &file_dona_v1_host_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1944,7 @@ func (x *ReadAuditFileReply) String() string {
 func (*ReadAuditFileReply) ProtoMessage() {}
 
 func (x *ReadAuditFileReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[23]
+	mi := &file_dona_v1_host_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1957,7 @@ func (x *ReadAuditFileReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditFileReply.ProtoReflect.Descriptor instead.
 func (*ReadAuditFileReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadAuditFileReply) GetData() []byte {
@@ -1628,9 +2068,41 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\fexpires_unix\x18\x03 \x01(\x03R\vexpiresUnix\"/\n" +
 	"\x12RevokeTokenRequest\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\"\x12\n" +
-	"\x10RevokeTokenReply\"\xab\x01\n" +
+	"\x10RevokeTokenReply\"\x13\n" +
+	"\x11ListTokensRequest\"F\n" +
+	"\x0fListTokensReply\x123\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x1b.dona.v1.BootstrapTokenInfoR\x06tokens\"\xab\x01\n" +
+	"\x12BootstrapTokenInfo\x12\x19\n" +
+	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1b\n" +
+	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12!\n" +
+	"\fexpires_unix\x18\x03 \x01(\x03R\vexpiresUnix\x12\x1b\n" +
+	"\tuses_left\x18\x04 \x01(\rR\busesLeft\x12\x1d\n" +
+	"\n" +
+	"created_by\x18\x05 \x01(\tR\tcreatedBy\"\x17\n" +
+	"\x15ListIdentitiesRequest\"j\n" +
+	"\x13ListIdentitiesReply\x125\n" +
+	"\n" +
+	"identities\x18\x01 \x03(\v2\x15.dona.v1.IdentityInfoR\n" +
+	"identities\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"\xc9\x01\n" +
+	"\fIdentityInfo\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12!\n" +
+	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\x12\x1f\n" +
+	"\venrolled_by\x18\x03 \x01(\tR\n" +
+	"enrolledBy\x12!\n" +
+	"\frevoked_unix\x18\x04 \x01(\x03R\vrevokedUnix\x12\x1d\n" +
+	"\n" +
+	"revoked_by\x18\x05 \x01(\tR\trevokedBy\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"L\n" +
+	"\x15RevokeIdentityRequest\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"7\n" +
+	"\x18ReinstateIdentityRequest\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\"\xdd\x01\n" +
 	"\x11RolloverCARequest\x123\n" +
-	"\x04step\x18\x01 \x01(\x0e2\x1f.dona.v1.RolloverCARequest.StepR\x04step\"a\n" +
+	"\x04step\x18\x01 \x01(\x0e2\x1f.dona.v1.RolloverCARequest.StepR\x04step\x12\x1a\n" +
+	"\bexisting\x18\x02 \x01(\bR\bexisting\x12\x14\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"a\n" +
 	"\x04Step\x12\x14\n" +
 	"\x10STEP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSTEP_PREPARE\x10\x01\x12\x11\n" +
@@ -1658,7 +2130,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\rR\x06offset\"<\n" +
 	"\x12ReadAuditFileReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more2\xf7\x06\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more2\xa3\t\n" +
 	"\tHostAdmin\x12E\n" +
 	"\vListPlugins\x12\x1b.dona.v1.ListPluginsRequest\x1a\x19.dona.v1.ListPluginsReply\x12=\n" +
 	"\fReloadPlugin\x12\x16.dona.v1.PluginRequest\x1a\x15.dona.v1.PluginStatus\x12<\n" +
@@ -1671,7 +2143,12 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"CheckStore\x12\x1a.dona.v1.CheckStoreRequest\x1a\x18.dona.v1.CheckStoreReply\x12B\n" +
 	"\vBackupStore\x12\x1b.dona.v1.BackupStoreRequest\x1a\x14.dona.v1.BackupChunk0\x01\x12E\n" +
 	"\vCreateToken\x12\x1b.dona.v1.CreateTokenRequest\x1a\x19.dona.v1.CreateTokenReply\x12E\n" +
-	"\vRevokeToken\x12\x1b.dona.v1.RevokeTokenRequest\x1a\x19.dona.v1.RevokeTokenReply\x12;\n" +
+	"\vRevokeToken\x12\x1b.dona.v1.RevokeTokenRequest\x1a\x19.dona.v1.RevokeTokenReply\x12B\n" +
+	"\n" +
+	"ListTokens\x12\x1a.dona.v1.ListTokensRequest\x1a\x18.dona.v1.ListTokensReply\x12N\n" +
+	"\x0eListIdentities\x12\x1e.dona.v1.ListIdentitiesRequest\x1a\x1c.dona.v1.ListIdentitiesReply\x12G\n" +
+	"\x0eRevokeIdentity\x12\x1e.dona.v1.RevokeIdentityRequest\x1a\x15.dona.v1.IdentityInfo\x12M\n" +
+	"\x11ReinstateIdentity\x12!.dona.v1.ReinstateIdentityRequest\x1a\x15.dona.v1.IdentityInfo\x12;\n" +
 	"\n" +
 	"RolloverCA\x12\x1a.dona.v1.RolloverCARequest\x1a\x11.dona.v1.CAStatus\x12B\n" +
 	"\n" +
@@ -1692,71 +2169,89 @@ func file_dona_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_dona_v1_host_proto_goTypes = []any{
-	(RolloverCARequest_Step)(0),   // 0: dona.v1.RolloverCARequest.Step
-	(*ListPluginsRequest)(nil),    // 1: dona.v1.ListPluginsRequest
-	(*ListPluginsReply)(nil),      // 2: dona.v1.ListPluginsReply
-	(*PluginRequest)(nil),         // 3: dona.v1.PluginRequest
-	(*PluginStatus)(nil),          // 4: dona.v1.PluginStatus
-	(*TailPluginLogsRequest)(nil), // 5: dona.v1.TailPluginLogsRequest
-	(*PluginLogLine)(nil),         // 6: dona.v1.PluginLogLine
-	(*GetHostRequest)(nil),        // 7: dona.v1.GetHostRequest
-	(*HostStatus)(nil),            // 8: dona.v1.HostStatus
-	(*AdoptStoreRequest)(nil),     // 9: dona.v1.AdoptStoreRequest
-	(*CheckStoreRequest)(nil),     // 10: dona.v1.CheckStoreRequest
-	(*CheckStoreReply)(nil),       // 11: dona.v1.CheckStoreReply
-	(*CheckedChain)(nil),          // 12: dona.v1.CheckedChain
-	(*BackupStoreRequest)(nil),    // 13: dona.v1.BackupStoreRequest
-	(*BackupChunk)(nil),           // 14: dona.v1.BackupChunk
-	(*CreateTokenRequest)(nil),    // 15: dona.v1.CreateTokenRequest
-	(*CreateTokenReply)(nil),      // 16: dona.v1.CreateTokenReply
-	(*RevokeTokenRequest)(nil),    // 17: dona.v1.RevokeTokenRequest
-	(*RevokeTokenReply)(nil),      // 18: dona.v1.RevokeTokenReply
-	(*RolloverCARequest)(nil),     // 19: dona.v1.RolloverCARequest
-	(*CAStatus)(nil),              // 20: dona.v1.CAStatus
-	(*PruneAuditRequest)(nil),     // 21: dona.v1.PruneAuditRequest
-	(*PruneAuditReply)(nil),       // 22: dona.v1.PruneAuditReply
-	(*ReadAuditFileRequest)(nil),  // 23: dona.v1.ReadAuditFileRequest
-	(*ReadAuditFileReply)(nil),    // 24: dona.v1.ReadAuditFileReply
+	(RolloverCARequest_Step)(0),      // 0: dona.v1.RolloverCARequest.Step
+	(*ListPluginsRequest)(nil),       // 1: dona.v1.ListPluginsRequest
+	(*ListPluginsReply)(nil),         // 2: dona.v1.ListPluginsReply
+	(*PluginRequest)(nil),            // 3: dona.v1.PluginRequest
+	(*PluginStatus)(nil),             // 4: dona.v1.PluginStatus
+	(*TailPluginLogsRequest)(nil),    // 5: dona.v1.TailPluginLogsRequest
+	(*PluginLogLine)(nil),            // 6: dona.v1.PluginLogLine
+	(*GetHostRequest)(nil),           // 7: dona.v1.GetHostRequest
+	(*HostStatus)(nil),               // 8: dona.v1.HostStatus
+	(*AdoptStoreRequest)(nil),        // 9: dona.v1.AdoptStoreRequest
+	(*CheckStoreRequest)(nil),        // 10: dona.v1.CheckStoreRequest
+	(*CheckStoreReply)(nil),          // 11: dona.v1.CheckStoreReply
+	(*CheckedChain)(nil),             // 12: dona.v1.CheckedChain
+	(*BackupStoreRequest)(nil),       // 13: dona.v1.BackupStoreRequest
+	(*BackupChunk)(nil),              // 14: dona.v1.BackupChunk
+	(*CreateTokenRequest)(nil),       // 15: dona.v1.CreateTokenRequest
+	(*CreateTokenReply)(nil),         // 16: dona.v1.CreateTokenReply
+	(*RevokeTokenRequest)(nil),       // 17: dona.v1.RevokeTokenRequest
+	(*RevokeTokenReply)(nil),         // 18: dona.v1.RevokeTokenReply
+	(*ListTokensRequest)(nil),        // 19: dona.v1.ListTokensRequest
+	(*ListTokensReply)(nil),          // 20: dona.v1.ListTokensReply
+	(*BootstrapTokenInfo)(nil),       // 21: dona.v1.BootstrapTokenInfo
+	(*ListIdentitiesRequest)(nil),    // 22: dona.v1.ListIdentitiesRequest
+	(*ListIdentitiesReply)(nil),      // 23: dona.v1.ListIdentitiesReply
+	(*IdentityInfo)(nil),             // 24: dona.v1.IdentityInfo
+	(*RevokeIdentityRequest)(nil),    // 25: dona.v1.RevokeIdentityRequest
+	(*ReinstateIdentityRequest)(nil), // 26: dona.v1.ReinstateIdentityRequest
+	(*RolloverCARequest)(nil),        // 27: dona.v1.RolloverCARequest
+	(*CAStatus)(nil),                 // 28: dona.v1.CAStatus
+	(*PruneAuditRequest)(nil),        // 29: dona.v1.PruneAuditRequest
+	(*PruneAuditReply)(nil),          // 30: dona.v1.PruneAuditReply
+	(*ReadAuditFileRequest)(nil),     // 31: dona.v1.ReadAuditFileRequest
+	(*ReadAuditFileReply)(nil),       // 32: dona.v1.ReadAuditFileReply
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
 	4,  // 1: dona.v1.ListPluginsReply.other_hosts:type_name -> dona.v1.PluginStatus
-	20, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
+	28, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
 	12, // 3: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
-	0,  // 4: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
-	1,  // 5: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
-	3,  // 6: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
-	3,  // 7: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
-	5,  // 8: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
-	7,  // 9: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
-	9,  // 10: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
-	10, // 11: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
-	13, // 12: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
-	15, // 13: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
-	17, // 14: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
-	19, // 15: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	21, // 16: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
-	23, // 17: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
-	2,  // 18: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 19: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 20: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 21: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 22: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 23: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 24: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	14, // 25: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	16, // 26: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	18, // 27: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	20, // 28: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	22, // 29: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
-	24, // 30: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
-	18, // [18:31] is the sub-list for method output_type
-	5,  // [5:18] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	21, // 4: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
+	24, // 5: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
+	0,  // 6: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
+	1,  // 7: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
+	3,  // 8: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
+	3,  // 9: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
+	5,  // 10: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
+	7,  // 11: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
+	9,  // 12: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
+	10, // 13: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
+	13, // 14: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
+	15, // 15: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
+	17, // 16: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
+	19, // 17: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
+	22, // 18: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
+	25, // 19: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
+	26, // 20: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
+	27, // 21: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
+	29, // 22: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
+	31, // 23: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
+	2,  // 24: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 25: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 26: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 27: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 28: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 29: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 30: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	14, // 31: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	16, // 32: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	18, // 33: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	20, // 34: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
+	23, // 35: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
+	24, // 36: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
+	24, // 37: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
+	28, // 38: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	30, // 39: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
+	32, // 40: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
+	24, // [24:41] is the sub-list for method output_type
+	7,  // [7:24] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_host_proto_init() }
@@ -1764,14 +2259,14 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
-	file_dona_v1_host_proto_msgTypes[20].OneofWrappers = []any{}
+	file_dona_v1_host_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_host_proto_rawDesc), len(file_dona_v1_host_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,19 +19,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	HostAdmin_ListPlugins_FullMethodName    = "/dona.v1.HostAdmin/ListPlugins"
-	HostAdmin_ReloadPlugin_FullMethodName   = "/dona.v1.HostAdmin/ReloadPlugin"
-	HostAdmin_ResetPlugin_FullMethodName    = "/dona.v1.HostAdmin/ResetPlugin"
-	HostAdmin_TailPluginLogs_FullMethodName = "/dona.v1.HostAdmin/TailPluginLogs"
-	HostAdmin_GetHost_FullMethodName        = "/dona.v1.HostAdmin/GetHost"
-	HostAdmin_AdoptStore_FullMethodName     = "/dona.v1.HostAdmin/AdoptStore"
-	HostAdmin_CheckStore_FullMethodName     = "/dona.v1.HostAdmin/CheckStore"
-	HostAdmin_BackupStore_FullMethodName    = "/dona.v1.HostAdmin/BackupStore"
-	HostAdmin_CreateToken_FullMethodName    = "/dona.v1.HostAdmin/CreateToken"
-	HostAdmin_RevokeToken_FullMethodName    = "/dona.v1.HostAdmin/RevokeToken"
-	HostAdmin_RolloverCA_FullMethodName     = "/dona.v1.HostAdmin/RolloverCA"
-	HostAdmin_PruneAudit_FullMethodName     = "/dona.v1.HostAdmin/PruneAudit"
-	HostAdmin_ReadAuditFile_FullMethodName  = "/dona.v1.HostAdmin/ReadAuditFile"
+	HostAdmin_ListPlugins_FullMethodName       = "/dona.v1.HostAdmin/ListPlugins"
+	HostAdmin_ReloadPlugin_FullMethodName      = "/dona.v1.HostAdmin/ReloadPlugin"
+	HostAdmin_ResetPlugin_FullMethodName       = "/dona.v1.HostAdmin/ResetPlugin"
+	HostAdmin_TailPluginLogs_FullMethodName    = "/dona.v1.HostAdmin/TailPluginLogs"
+	HostAdmin_GetHost_FullMethodName           = "/dona.v1.HostAdmin/GetHost"
+	HostAdmin_AdoptStore_FullMethodName        = "/dona.v1.HostAdmin/AdoptStore"
+	HostAdmin_CheckStore_FullMethodName        = "/dona.v1.HostAdmin/CheckStore"
+	HostAdmin_BackupStore_FullMethodName       = "/dona.v1.HostAdmin/BackupStore"
+	HostAdmin_CreateToken_FullMethodName       = "/dona.v1.HostAdmin/CreateToken"
+	HostAdmin_RevokeToken_FullMethodName       = "/dona.v1.HostAdmin/RevokeToken"
+	HostAdmin_ListTokens_FullMethodName        = "/dona.v1.HostAdmin/ListTokens"
+	HostAdmin_ListIdentities_FullMethodName    = "/dona.v1.HostAdmin/ListIdentities"
+	HostAdmin_RevokeIdentity_FullMethodName    = "/dona.v1.HostAdmin/RevokeIdentity"
+	HostAdmin_ReinstateIdentity_FullMethodName = "/dona.v1.HostAdmin/ReinstateIdentity"
+	HostAdmin_RolloverCA_FullMethodName        = "/dona.v1.HostAdmin/RolloverCA"
+	HostAdmin_PruneAudit_FullMethodName        = "/dona.v1.HostAdmin/PruneAudit"
+	HostAdmin_ReadAuditFile_FullMethodName     = "/dona.v1.HostAdmin/ReadAuditFile"
 )
 
 // HostAdminClient is the client API for HostAdmin service.
@@ -153,6 +157,51 @@ type HostAdminClient interface {
 	//
 	// Audit: `token.revoke`.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenReply, error)
+	// Lists the bootstrap tokens that can still be redeemed, without their secrets.
+	//
+	// Errors:
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensReply, error)
+	// Lists revoked identities and those with an unexpired SVID from this cluster.
+	//
+	// Errors:
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ListIdentities(ctx context.Context, in *ListIdentitiesRequest, opts ...grpc.CallOption) (*ListIdentitiesReply, error)
+	// Revokes a SPIFFE ID, whichever CA issued it. Every host rejects its calls and
+	// renewals and closes its streams. Bootstrap tokens for it or created by it become
+	// invalid. Repeating the call changes nothing.
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
+	//     too long.
+	//   - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
+	//     identities.
+	//   - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.revoke`.
+	RevokeIdentity(ctx context.Context, in *RevokeIdentityRequest, opts ...grpc.CallOption) (*IdentityInfo, error)
+	// Allows a revoked SPIFFE ID to enroll again. Earlier certificates and tokens stay
+	// invalid.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - NOT_FOUND: the identity is not revoked.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.reinstate`.
+	ReinstateIdentity(ctx context.Context, in *ReinstateIdentityRequest, opts ...grpc.CallOption) (*IdentityInfo, error)
 	// Performs one step of a CA rotation.
 	//
 	// Errors:
@@ -314,6 +363,46 @@ func (c *hostAdminClient) RevokeToken(ctx context.Context, in *RevokeTokenReques
 	return out, nil
 }
 
+func (c *hostAdminClient) ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListTokensReply)
+	err := c.cc.Invoke(ctx, HostAdmin_ListTokens_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *hostAdminClient) ListIdentities(ctx context.Context, in *ListIdentitiesRequest, opts ...grpc.CallOption) (*ListIdentitiesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListIdentitiesReply)
+	err := c.cc.Invoke(ctx, HostAdmin_ListIdentities_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *hostAdminClient) RevokeIdentity(ctx context.Context, in *RevokeIdentityRequest, opts ...grpc.CallOption) (*IdentityInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IdentityInfo)
+	err := c.cc.Invoke(ctx, HostAdmin_RevokeIdentity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *hostAdminClient) ReinstateIdentity(ctx context.Context, in *ReinstateIdentityRequest, opts ...grpc.CallOption) (*IdentityInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IdentityInfo)
+	err := c.cc.Invoke(ctx, HostAdmin_ReinstateIdentity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *hostAdminClient) RolloverCA(ctx context.Context, in *RolloverCARequest, opts ...grpc.CallOption) (*CAStatus, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CAStatus)
@@ -463,6 +552,51 @@ type HostAdminServer interface {
 	//
 	// Audit: `token.revoke`.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenReply, error)
+	// Lists the bootstrap tokens that can still be redeemed, without their secrets.
+	//
+	// Errors:
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ListTokens(context.Context, *ListTokensRequest) (*ListTokensReply, error)
+	// Lists revoked identities and those with an unexpired SVID from this cluster.
+	//
+	// Errors:
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	ListIdentities(context.Context, *ListIdentitiesRequest) (*ListIdentitiesReply, error)
+	// Revokes a SPIFFE ID, whichever CA issued it. Every host rejects its calls and
+	// renewals and closes its streams. Bootstrap tokens for it or created by it become
+	// invalid. Repeating the call changes nothing.
+	//
+	// Errors:
+	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
+	//     too long.
+	//   - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
+	//     identities.
+	//   - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.revoke`.
+	RevokeIdentity(context.Context, *RevokeIdentityRequest) (*IdentityInfo, error)
+	// Allows a revoked SPIFFE ID to enroll again. Earlier certificates and tokens stay
+	// invalid.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - NOT_FOUND: the identity is not revoked.
+	//
+	// Durability: durable.
+	//
+	// Audit: `svid.reinstate`.
+	ReinstateIdentity(context.Context, *ReinstateIdentityRequest) (*IdentityInfo, error)
 	// Performs one step of a CA rotation.
 	//
 	// Errors:
@@ -535,6 +669,18 @@ func (UnimplementedHostAdminServer) CreateToken(context.Context, *CreateTokenReq
 }
 func (UnimplementedHostAdminServer) RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeToken not implemented")
+}
+func (UnimplementedHostAdminServer) ListTokens(context.Context, *ListTokensRequest) (*ListTokensReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTokens not implemented")
+}
+func (UnimplementedHostAdminServer) ListIdentities(context.Context, *ListIdentitiesRequest) (*ListIdentitiesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListIdentities not implemented")
+}
+func (UnimplementedHostAdminServer) RevokeIdentity(context.Context, *RevokeIdentityRequest) (*IdentityInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeIdentity not implemented")
+}
+func (UnimplementedHostAdminServer) ReinstateIdentity(context.Context, *ReinstateIdentityRequest) (*IdentityInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReinstateIdentity not implemented")
 }
 func (UnimplementedHostAdminServer) RolloverCA(context.Context, *RolloverCARequest) (*CAStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method RolloverCA not implemented")
@@ -732,6 +878,78 @@ func _HostAdmin_RevokeToken_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HostAdmin_ListTokens_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListTokensRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).ListTokens(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_ListTokens_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).ListTokens(ctx, req.(*ListTokensRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HostAdmin_ListIdentities_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListIdentitiesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).ListIdentities(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_ListIdentities_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).ListIdentities(ctx, req.(*ListIdentitiesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HostAdmin_RevokeIdentity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeIdentityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).RevokeIdentity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_RevokeIdentity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).RevokeIdentity(ctx, req.(*RevokeIdentityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HostAdmin_ReinstateIdentity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReinstateIdentityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).ReinstateIdentity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_ReinstateIdentity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).ReinstateIdentity(ctx, req.(*ReinstateIdentityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _HostAdmin_RolloverCA_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RolloverCARequest)
 	if err := dec(in); err != nil {
@@ -824,6 +1042,22 @@ var HostAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevokeToken",
 			Handler:    _HostAdmin_RevokeToken_Handler,
+		},
+		{
+			MethodName: "ListTokens",
+			Handler:    _HostAdmin_ListTokens_Handler,
+		},
+		{
+			MethodName: "ListIdentities",
+			Handler:    _HostAdmin_ListIdentities_Handler,
+		},
+		{
+			MethodName: "RevokeIdentity",
+			Handler:    _HostAdmin_RevokeIdentity_Handler,
+		},
+		{
+			MethodName: "ReinstateIdentity",
+			Handler:    _HostAdmin_ReinstateIdentity_Handler,
 		},
 		{
 			MethodName: "RolloverCA",

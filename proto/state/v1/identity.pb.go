@@ -122,9 +122,10 @@ func (x *Authorities) GetAll() []*Authority {
 type Authority struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	KeyId         string                 `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"` // "sha256:" and the hex digest of its public key, as a SubjectPublicKeyInfo
-	Certificate   []byte                 `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"`  // DER, signed by itself
+	Certificate   []byte                 `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"`  // DER
 	State         Authority_State        `protobuf:"varint,3,opt,name=state,proto3,enum=state.v1.Authority_State" json:"state,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // store clock: in this state
+	Chain         [][]byte               `protobuf:"bytes,5,rep,name=chain,proto3" json:"chain,omitempty"`                     // DER issuers of an intermediate; the last is the trust anchor
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,6 +188,13 @@ func (x *Authority) GetSinceMs() int64 {
 	return 0
 }
 
+func (x *Authority) GetChain() [][]byte {
+	if x != nil {
+		return x.Chain
+	}
+	return nil
+}
+
 // identity/leaf/<key id>: when the last SVID expires that an authority has signed, or a
 // little later: it is written ahead, so that not every SVID writes it.
 type LastLeaf struct {
@@ -242,6 +250,7 @@ type Token struct {
 	CreatedMs     int64                  `protobuf:"varint,4,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"` // store clock, as expires_ms
 	ExpiresMs     int64                  `protobuf:"varint,5,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	Uses          uint32                 `protobuf:"varint,6,opt,name=uses,proto3" json:"uses,omitempty"` // that are left
+	CreatedBy     string                 `protobuf:"bytes,7,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -318,18 +327,218 @@ func (x *Token) GetUses() uint32 {
 	return 0
 }
 
+func (x *Token) GetCreatedBy() string {
+	if x != nil {
+		return x.CreatedBy
+	}
+	return ""
+}
+
+// identity/issued/<SHA-256 of the ID>; index issued, by expires_ms.
+type IssuedIdentity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	ExpiresMs     int64                  `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // of its longest-lived SVID
+	EnrolledBy    string                 `protobuf:"bytes,3,opt,name=enrolled_by,json=enrolledBy,proto3" json:"enrolled_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IssuedIdentity) Reset() {
+	*x = IssuedIdentity{}
+	mi := &file_state_v1_identity_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IssuedIdentity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IssuedIdentity) ProtoMessage() {}
+
+func (x *IssuedIdentity) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_identity_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IssuedIdentity.ProtoReflect.Descriptor instead.
+func (*IssuedIdentity) Descriptor() ([]byte, []int) {
+	return file_state_v1_identity_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *IssuedIdentity) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *IssuedIdentity) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *IssuedIdentity) GetEnrolledBy() string {
+	if x != nil {
+		return x.EnrolledBy
+	}
+	return ""
+}
+
+// identity/revoked/<SHA-256 of the ID>; index revoked, by revoked_ms.
+// identity/revocations is a copy of the last one written, which hosts watch.
+type Revocation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	RevokedMs     int64                  `protobuf:"varint,2,opt,name=revoked_ms,json=revokedMs,proto3" json:"revoked_ms,omitempty"` // store clock
+	RevokedBy     string                 `protobuf:"bytes,3,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reinstated    bool                   `protobuf:"varint,5,opt,name=reinstated,proto3" json:"reinstated,omitempty"`
+	CutoffUnix    int64                  `protobuf:"varint,6,opt,name=cutoff_unix,json=cutoffUnix,proto3" json:"cutoff_unix,omitempty"` // host clock: certificates issued earlier stay revoked
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocation) Reset() {
+	*x = Revocation{}
+	mi := &file_state_v1_identity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocation) ProtoMessage() {}
+
+func (x *Revocation) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_identity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
+func (*Revocation) Descriptor() ([]byte, []int) {
+	return file_state_v1_identity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Revocation) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *Revocation) GetRevokedMs() int64 {
+	if x != nil {
+		return x.RevokedMs
+	}
+	return 0
+}
+
+func (x *Revocation) GetRevokedBy() string {
+	if x != nil {
+		return x.RevokedBy
+	}
+	return ""
+}
+
+func (x *Revocation) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Revocation) GetReinstated() bool {
+	if x != nil {
+		return x.Reinstated
+	}
+	return false
+}
+
+func (x *Revocation) GetCutoffUnix() int64 {
+	if x != nil {
+		return x.CutoffUnix
+	}
+	return 0
+}
+
+// The file revocations.cache in a host's data directory.
+type RevocationList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	All           []*Revocation          `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevocationList) Reset() {
+	*x = RevocationList{}
+	mi := &file_state_v1_identity_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevocationList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevocationList) ProtoMessage() {}
+
+func (x *RevocationList) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_identity_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevocationList.ProtoReflect.Descriptor instead.
+func (*RevocationList) Descriptor() ([]byte, []int) {
+	return file_state_v1_identity_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RevocationList) GetAll() []*Revocation {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
 var File_state_v1_identity_proto protoreflect.FileDescriptor
 
 const file_state_v1_identity_proto_rawDesc = "" +
 	"\n" +
 	"\x17state/v1/identity.proto\x12\bstate.v1\"4\n" +
 	"\vAuthorities\x12%\n" +
-	"\x03all\x18\x01 \x03(\v2\x13.state.v1.AuthorityR\x03all\"\xe5\x01\n" +
+	"\x03all\x18\x01 \x03(\v2\x13.state.v1.AuthorityR\x03all\"\xfb\x01\n" +
 	"\tAuthority\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12/\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x19.state.v1.Authority.StateR\x05state\x12\x19\n" +
-	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\"S\n" +
+	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x14\n" +
+	"\x05chain\x18\x05 \x03(\fR\x05chain\"S\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_PREPARED\x10\x01\x12\x10\n" +
@@ -337,7 +546,7 @@ const file_state_v1_identity_proto_rawDesc = "" +
 	"\tSTATE_OLD\x10\x03\")\n" +
 	"\bLastLeaf\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x01 \x01(\x03R\texpiresMs\"\x9a\x01\n" +
+	"expires_ms\x18\x01 \x01(\x03R\texpiresMs\"\xb9\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x12\n" +
@@ -346,7 +555,30 @@ const file_state_v1_identity_proto_rawDesc = "" +
 	"created_ms\x18\x04 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x05 \x01(\x03R\texpiresMs\x12\x12\n" +
-	"\x04uses\x18\x06 \x01(\rR\x04usesB\x97\x01\n" +
+	"\x04uses\x18\x06 \x01(\rR\x04uses\x12\x1d\n" +
+	"\n" +
+	"created_by\x18\a \x01(\tR\tcreatedBy\"m\n" +
+	"\x0eIssuedIdentity\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x1f\n" +
+	"\venrolled_by\x18\x03 \x01(\tR\n" +
+	"enrolledBy\"\xc0\x01\n" +
+	"\n" +
+	"Revocation\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x1d\n" +
+	"\n" +
+	"revoked_ms\x18\x02 \x01(\x03R\trevokedMs\x12\x1d\n" +
+	"\n" +
+	"revoked_by\x18\x03 \x01(\tR\trevokedBy\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1e\n" +
+	"\n" +
+	"reinstated\x18\x05 \x01(\bR\n" +
+	"reinstated\x12\x1f\n" +
+	"\vcutoff_unix\x18\x06 \x01(\x03R\n" +
+	"cutoffUnix\"8\n" +
+	"\x0eRevocationList\x12&\n" +
+	"\x03all\x18\x01 \x03(\v2\x14.state.v1.RevocationR\x03allB\x97\x01\n" +
 	"\fcom.state.v1B\rIdentityProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -362,22 +594,26 @@ func file_state_v1_identity_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_identity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_identity_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_identity_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_state_v1_identity_proto_goTypes = []any{
-	(Authority_State)(0), // 0: state.v1.Authority.State
-	(*Authorities)(nil),  // 1: state.v1.Authorities
-	(*Authority)(nil),    // 2: state.v1.Authority
-	(*LastLeaf)(nil),     // 3: state.v1.LastLeaf
-	(*Token)(nil),        // 4: state.v1.Token
+	(Authority_State)(0),   // 0: state.v1.Authority.State
+	(*Authorities)(nil),    // 1: state.v1.Authorities
+	(*Authority)(nil),      // 2: state.v1.Authority
+	(*LastLeaf)(nil),       // 3: state.v1.LastLeaf
+	(*Token)(nil),          // 4: state.v1.Token
+	(*IssuedIdentity)(nil), // 5: state.v1.IssuedIdentity
+	(*Revocation)(nil),     // 6: state.v1.Revocation
+	(*RevocationList)(nil), // 7: state.v1.RevocationList
 }
 var file_state_v1_identity_proto_depIdxs = []int32{
 	2, // 0: state.v1.Authorities.all:type_name -> state.v1.Authority
 	0, // 1: state.v1.Authority.state:type_name -> state.v1.Authority.State
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 2: state.v1.RevocationList.all:type_name -> state.v1.Revocation
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_identity_proto_init() }
@@ -391,7 +627,7 @@ func file_state_v1_identity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_identity_proto_rawDesc), len(file_state_v1_identity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
