@@ -22,6 +22,7 @@
 package embedded
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"io"
@@ -173,4 +174,19 @@ func (s *Store) Syncs() uint64 {
 		return 0
 	}
 	return s.file.syncs.Load()
+}
+
+// LogNames lists the store's logs.
+func (s *Store) LogNames(context.Context) (names []string, err error) {
+	s.backend.mu.Lock()
+	cur, err := s.backend.cur, s.backend.closed
+	s.backend.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	cur.logs.ascend("", func(name string, _ logHead) bool {
+		names = append(names, name)
+		return true
+	})
+	return names, nil
 }

@@ -164,3 +164,19 @@ func newToken() string {
 	_, _ = rand.Read(b[:]) // never fails, and ends the program where it would
 	return hex.EncodeToString(b[:])
 }
+
+// LogNames lists the store's logs.
+func (s *Store) LogNames(ctx context.Context) (names []string, err error) {
+	b := s.backend
+	l, err := b.await(ctx, time.Now().Add(b.patience()))
+	if err != nil {
+		return nil, err
+	}
+	if err := b.call(func(ctx context.Context) (err error) {
+		names, err = l.client.HKeys(ctx, b.keys.heads).Result()
+		return err
+	}); err != nil {
+		return nil, explain(err)
+	}
+	return names, nil
+}
