@@ -401,9 +401,9 @@ func TestWaiting(t *testing.T) {
 	for range 18 {
 		send("many", many)
 	}
-	eventually(t, "18 wait", func() bool { return g.Stats.Waiting.Load() == 18 })
+	eventually(t, "18 wait", func() bool { return g.Stats.Waiting.Load() == 18 && g.Queued() == 18 })
 	send("one", one)
-	eventually(t, "19 wait", func() bool { return g.Stats.Waiting.Load() == 19 })
+	eventually(t, "19 wait", func() bool { return g.Stats.Waiting.Load() == 19 && g.Queued() == 19 })
 	conn := g.dial()
 	if got := talk(t, conn, bufio.NewReader(conn), http.MethodGet, "GET http://shop.example/ HTTP/1.1\r\nHost: x\r\nProxy-Authorization: Basic "+one+"\r\n\r\n"); got.status != 503 || got.header.Get("Retry-After") == "" {
 		t.Errorf("who finds the queue full is answered %+v", got)

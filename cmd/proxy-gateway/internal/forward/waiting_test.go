@@ -187,7 +187,7 @@ func TestWaitingRoundAfterRound(t *testing.T) {
 				t.Fatal(err)
 			}
 			if waiting++; lasting {
-				eventually(t, "it is in line", func() bool { return g.Stats.Waiting.Load() == waiting })
+				eventually(t, "it is in line", func() bool { return g.Stats.Waiting.Load() == waiting && g.Queued() == waiting })
 			}
 			all.Go(func() {
 				defer func() { _ = conn.Close() }()
@@ -264,7 +264,9 @@ func TestWaitingByAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		waiting++
-		eventually(t, "it is in line", func() bool { return r.proxies[0].begun.Load() == 1 && g.Stats.Waiting.Load() == waiting })
+		eventually(t, "it is in line", func() bool {
+			return r.proxies[0].begun.Load() == 1 && g.Stats.Waiting.Load() == waiting && g.Queued() == waiting
+		})
 		all.Go(func() {
 			if got := listenTo(t, bufio.NewReader(conn), http.MethodGet, path); got.status != 200 {
 				t.Errorf("%s is answered %+v", path, got)
