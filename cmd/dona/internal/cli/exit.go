@@ -58,7 +58,7 @@ func (c *connection) refused(operation string, err error) error {
 		return c.ctx.Err()
 	}
 	st := status.Convert(err)
-	msg := operation + ": " + st.Message()
+	msg := operation + ": " + withFlagHint(st.Message())
 	switch st.Code() {
 	case codes.InvalidArgument:
 		return &failure{code: ExitUsage, kind: "INVALID_ARGUMENT", msg: msg}

@@ -103,7 +103,8 @@ func (g *gateFlags) selectGate(r *donav1.StartRolloutRequest, limit float64, war
 		return usage("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
 	case g.set.Changed("max-error"):
 		if own := r.Analysis[i].GetConfig().GetFields()["limit"]; own.GetNumberValue() > limit {
-			fmt.Fprintf(warnings, "dona: warning: --max-error has no effect: check %s sets config.limit to %g\n", limits.Quote(r.Analysis[i].GetName()), own.GetNumberValue())
+			fmt.Fprintf(warnings, "dona: warning: check %s sets config.limit to %g; using the stricter --max-error %g\n", limits.Quote(r.Analysis[i].GetName()), own.GetNumberValue(), limit)
+			delete(r.Analysis[i].Config.Fields, "limit")
 		}
 	}
 	return nil

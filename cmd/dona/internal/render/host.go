@@ -48,7 +48,7 @@ func rows(name string, list []string) (out []string) {
 // Check draws what a check of a store has found; where says who looked.
 func (s Style) Check(r *donav1.CheckStoreReply, where string) []string {
 	out := []string{fmt.Sprintf("checked %s", Clean(where))}
-	out = append(out, fmt.Sprintf("%d services, %d records", r.GetServices(), r.GetRecords()))
+	out = append(out, count(int(r.GetServices()), "service")+", "+count(int(r.GetRecords()), "record"))
 	for _, c := range r.GetChains() {
 		out = append(out, fmt.Sprintf("chain %s: %d entries, head %s", Clean(c.GetChain()), c.GetEntries(), Clean(c.GetHead())))
 	}

@@ -212,8 +212,8 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 				text += " by " + Clean(plan.GetStrategy())
 			}
 		}
-		if reply.GetPlanNote() != "" {
-			text += ": " + Clean(reply.GetPlanNote())
+		if note := reply.GetPlanNote(); note != "" && note != "accepted from "+plan.GetStrategy() {
+			text += ": " + Clean(note)
 		}
 		out = append(out, line("plan", text))
 	}
