@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/pem"
@@ -87,6 +88,10 @@ func (h *Host) forgetSigner(ctx context.Context, actor string) error {
 		return nil
 	}
 	return err
+}
+
+func (h *Host) summarize(ctx context.Context) error {
+	return h.ledger.RunSummaries(ctx, h.store, cmp.Or(h.config.AuditSummaryInterval, time.Minute), h.log.Named("audit"))
 }
 
 // retention moves old audit entries out of the store.

@@ -319,6 +319,8 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("adoptions", h.cluster.RecordAdoptions)
 	loop("replicas", h.cluster.RecordReplicas)
 	loop("attestation key", h.recordSigner)
+	loop("reports", h.control.Reports.Run)
+	loop("audit summaries", h.summarize)
 	loop("scrub", h.scrub.Run)
 	loop("retention", h.retention().Run)
 	go func() { failed <- h.grpc.Serve(h.grpcListener) }()

@@ -26,7 +26,7 @@ type ledger struct {
 	rollouts    map[string]*told
 	newest      string // id of the newest rollout
 	quarantined map[string]bool
-	decisions   map[string]int // entries by rule id
+	decisions   map[string]int // by rule id
 
 	releases    map[string]string // variant by id
 	deployments map[string]*deployed
@@ -108,7 +108,11 @@ func (l *ledger) add(t *testing.T, kind string, d map[string]string) {
 		}
 		delete(l.endpoints, d["endpoint_id"])
 	case "call.decision":
-		l.decisions[d["rule_id"]]++
+		n, err := strconv.Atoi(d["count"])
+		if err != nil {
+			t.Errorf("audit: decision count: %v", err)
+		}
+		l.decisions[d["rule_id"]] += n
 	case "quarantine.lift":
 		if !l.quarantined[d["variant"]] {
 			t.Errorf("audit: the quarantine of %s was lifted and there was none", d["variant"])

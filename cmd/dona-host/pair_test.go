@@ -73,6 +73,9 @@ func (p *pair) look(look func(tx store.ReadTx, log *audit.Log)) {
 		p.t.Fatal(err)
 	}
 	defer func() { _ = s.Close() }()
+	if err := audit.New("dona.local").Summarize(context.Background(), s, ""); err != nil {
+		p.t.Fatal(err)
+	}
 	look(reads{s}, audit.New("dona.local"))
 }
 

@@ -265,6 +265,9 @@ func inspect(t *testing.T, dir string, look func(tx store.ReadTx, log *audit.Log
 		t.Fatal(err)
 	}
 	defer func() { _ = st.Close() }()
+	if err := audit.New("dona.local").Summarize(context.Background(), st, ""); err != nil {
+		t.Fatal(err)
+	}
 	if err := st.View(context.Background(), func(tx store.ReadTx) error { look(tx, audit.New("dona.local")); return nil }); err != nil {
 		t.Fatal(err)
 	}

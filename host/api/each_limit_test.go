@@ -264,6 +264,8 @@ func TestItemLimits(t *testing.T) {
 	c := ctx(t)
 	_, err := e.client.SetFlag(c, flagRule(func(*donav1.FlagRule) {}))
 	fatal(t, err)
+	_, err = e.client.SetServicePolicy(c, &donav1.SetServicePolicyRequest{Service: "web", AuditPerBatch: new(true)})
+	fatal(t, err)
 	call := func(change func(o *donav1.CallOutcome, n int)) func(int) *donav1.StatsBatch {
 		return func(n int) *donav1.StatsBatch {
 			o := &donav1.CallOutcome{Service: "web", Variant: "v1", EndpointId: "a", UnixMs: time.Now().UnixMilli()}

@@ -30,7 +30,7 @@ var detailKeys = func() map[string]string {
 		"rollout.start": "id! canary! stable! steps! step_seconds! max_error_percent! min_requests! queries",
 		"rollout.step":  moved, "rollout.hold": moved, "rollout.resume": moved, "rollout.pause": moved, "rollout.promote": moved,
 		"rollout.rollback": moved, "rollout.abort": moved, "rollout.supersede": moved,
-		"quarantine.lift": "variant! reason!", "policy.set": "changed! allowed_regions rule_id strategy probe",
+		"quarantine.lift": "variant! reason!", "policy.set": "changed! allowed_regions rule_id strategy probe audit_per_batch",
 		"artifact.register": "id! version! digest!", "release.create": "id! number! artifact_id! variant!",
 		"deployment.start": deployed, "deployment.end": deployed,
 		"ingress.set": route, "ingress.delete": route, "shared.set": shared, "shared.delete": shared,

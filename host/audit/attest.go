@@ -78,6 +78,9 @@ func (a *Attester) Report(ctx context.Context, actor string, q Question) (report
 	if err := q.Check(); err != nil {
 		return nil, nil, err
 	}
+	if err := a.Log.Summarize(ctx, a.Store, q.Chain); err != nil {
+		return nil, nil, err
+	}
 	for range 3 {
 		r, newest, err := a.read(ctx, q)
 		if err != nil {

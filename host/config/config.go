@@ -43,8 +43,14 @@ type Config struct {
 	AttestationKey  string        // file of the key that reports are signed with; empty = in DataDir
 	AuditKeep       time.Duration // that entries stay in the store
 	AuditMaxEntries uint64        // of a chain in the store; 0 = any number
-	LogLevel        string
-	LogJSON         bool
+
+	AuditSummaryInterval time.Duration
+	AuditMaxBytes        uint64        // of all chains in the store; 0 = unlimited
+	AuditExpireAfter     time.Duration // 0 = never
+	GRPCAdvertise        string        // address for other hosts; empty = derived from GRPCListen
+
+	LogLevel string
+	LogJSON  bool
 
 	Heartbeat    time.Duration // that endpoints are told
 	RestartGrace time.Duration // longest wait for remembered endpoints after a start
@@ -319,7 +325,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, controlPlane()...)
+	}, append(auditSettings(), controlPlane()...)...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.

@@ -12,7 +12,6 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -44,47 +43,6 @@ type sighting struct {
 	second int64
 }
 
-// exposures counts what requests saw of flags: into the window of the status, and
-// chained as one entry a service and batch.
-func (t *taking) exposures(exposures []*donav1.Exposure, services map[string]bool) error {
-	counts := map[string]map[sighting]uint64{}
-	for _, e := range exposures {
-		head, err := t.head(e.GetService())
-		if err != nil {
-			return err
-		}
-		if head == nil || !t.current(e.UnixMs) || limits.Name(e.Flag) != nil || limits.OptionalName(e.Variant) != nil ||
-			donav1.Reason_name[int32(e.Reason)] == "" || len(e.UnitDigest) > limits.UnitDigestLen {
-			t.dropped++
-			continue
-		}
-		if broken, err := t.chainBroken(e.Service); err != nil {
-			return err
-		} else if broken {
-			t.dropped++
-			continue
-		}
-		if counts[e.Service] == nil {
-			counts[e.Service] = map[sighting]uint64{}
-		}
-		counts[e.Service][sighting{seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion}, e.UnixMs / 1000}]++
-		services[e.Service] = true
-	}
-	for _, service := range slices.Sorted(maps.Keys(counts)) {
-		if err := t.addToWindow(service, counts[service]); err != nil {
-			return err
-		}
-		sums := map[seen]uint64{}
-		for s, n := range counts[service] {
-			sums[s.seen] += n
-		}
-		if err := t.plane.audit.Append(t.tx, service, audit.Entry{Kind: "flag.exposure", Actor: t.by.Actor, Detail: exposureDetail(sums)}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // exposureDetail writes counts as columns: the n-th value of each list belongs to
 // the n-th tuple. What is not among the largest is summed up.
 func exposureDetail(sums map[seen]uint64) map[string]string {
@@ -92,7 +50,7 @@ func exposureDetail(sums map[seen]uint64) map[string]string {
 	var flags, variants, reasons, versions, counts []string
 	for _, s := range rows {
 		flags, variants = append(flags, s.flag), append(variants, s.variant)
-		reasons = append(reasons, word(s.reason.String(), "REASON_"))
+		reasons = append(reasons, reasonWords[s.reason])
 		versions = append(versions, strconv.FormatUint(s.version, 10))
 		counts = append(counts, strconv.FormatUint(sums[s], 10))
 	}
@@ -123,10 +81,10 @@ func largest[K comparable](counts map[K]uint64, n int, compare func(a, b K) int)
 	return keys, others
 }
 
-// addToWindow adds the exposures of the last minute to the records of their flags.
+// addExposures adds the exposures of the last minute to the records of their flags.
 // A flag that is not there has none, so there are no more records than flags.
-func (t *taking) addToWindow(service string, counts map[sighting]uint64) error {
-	oldest := t.wall.Unix() - exposureSeconds
+func addExposures(tx store.Tx, service string, counts map[sighting]uint64, wall time.Time) error {
+	oldest := wall.Unix() - exposureSeconds
 	byFlag := map[string][]sighting{}
 	for s := range counts {
 		if s.second > oldest {
@@ -134,7 +92,7 @@ func (t *taking) addToWindow(service string, counts map[sighting]uint64) error {
 		}
 	}
 	for _, flag := range slices.Sorted(maps.Keys(byFlag)) {
-		rec, err := t.tx.Get(flagKey(service, flag))
+		rec, err := tx.Get(flagKey(service, flag))
 		if err != nil {
 			return err
 		}
@@ -143,19 +101,19 @@ func (t *taking) addToWindow(service string, counts map[sighting]uint64) error {
 		}
 		key := exposureKey(service, flag)
 		var w statev1.ExposureWindow
-		if _, err := loadDerived(t.tx, key, &w); err != nil {
+		if _, err := loadDerived(tx, key, &w); err != nil {
 			return err
 		}
-		newest := t.wall.Unix()
+		newest := wall.Unix()
 		for _, s := range byFlag[flag] {
 			addAt(tally(&w, s.seen), s.second, counts[s])
 			newest = max(newest, s.second)
 		}
 		trim(&w, oldest)
-		if err := t.tx.IndexPut(exposureIndex(service), flag, uint64(newest)); err != nil {
+		if err := tx.IndexPut(exposureIndex(service), flag, uint64(newest)); err != nil {
 			return err
 		}
-		if err := store.Save(t.tx, key, &w); err != nil {
+		if err := store.Save(tx, key, &w); err != nil {
 			return err
 		}
 	}

@@ -150,6 +150,7 @@ func TestExposuresAreBounded(t *testing.T) {
 // One entry sums up a report for a service, whatever the order of its items.
 func TestExposuresInTheChain(t *testing.T) {
 	e := newExposing(t)
+	e.auditPerBatch()
 	before, _ := e.chained()
 	batch := []*donav1.Exposure{
 		e.exposure("f1", "v2", donav1.Reason_REASON_SPLIT, 7, 0), e.exposure("f1", "v2", donav1.Reason_REASON_SPLIT, 7, time.Second),

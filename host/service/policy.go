@@ -77,6 +77,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 			"strategy":        next.Strategy,
 			"probe":           next.Probe,
 		}
+		if next.AuditPerBatch {
+			detail["audit_per_batch"] = "true"
+		}
 		if next.HoldNewVariants {
 			detail["hold_new_variants"] = "true"
 		}
@@ -128,7 +131,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
 		return err
 	}
-	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil {
+	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil && req.AuditPerBatch == nil {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
 	if req.ClearResidency && req.Residency != nil {
@@ -186,6 +189,9 @@ func CheckRegions(field string, regions []string) error {
 }
 
 func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
+	if req.AuditPerBatch != nil {
+		policy.AuditPerBatch = *req.AuditPerBatch
+	}
 	if req.HoldNewVariants != nil {
 		policy.HoldNewVariants = *req.HoldNewVariants
 	}
@@ -230,6 +236,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if !proto.Equal(old.ProbeConfig, next.ProbeConfig) {
 		parts = append(parts, "probe_config")
+	}
+	if old.AuditPerBatch != next.AuditPerBatch {
+		parts = append(parts, "audit_per_batch")
 	}
 	if old.HoldNewVariants != next.HoldNewVariants {
 		parts = append(parts, "hold_new_variants")

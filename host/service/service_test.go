@@ -834,8 +834,16 @@ func (c *counted) Report(_ store.Tx, _ string, calls []*donav1.CallOutcome, _ ti
 	return nil
 }
 
+func (w *world) auditPerBatch() {
+	w.tb.Helper()
+	if err := w.plane.SetPolicy(context.Background(), "local:dev", &donav1.SetServicePolicyRequest{Service: "web", AuditPerBatch: new(true)}, nil, nil); err != nil {
+		w.tb.Fatal(err)
+	}
+}
+
 func TestReports(t *testing.T) {
 	w := newWorld(t)
+	w.auditPerBatch()
 	w.register(beat("a", "v1", "eu"))
 	now := time.Now()
 	counter := &counted{}

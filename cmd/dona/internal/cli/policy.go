@@ -25,6 +25,7 @@ type policyFlags struct {
 	clear, hold, holdSet     bool
 	strategy, strategyConfig string
 	probe, probeConfig       string
+	perBatch, perBatchSet    bool
 }
 
 func (a *app) policySetCommand() *cobra.Command {
@@ -44,6 +45,7 @@ func (a *app) policySetCommand() *cobra.Command {
 		Args: positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.holdSet = cmd.Flags().Changed("hold-new-variants")
+			f.perBatchSet = cmd.Flags().Changed("audit-per-batch")
 			request, err := f.request(a, args[0])
 			if err != nil {
 				return err
@@ -61,6 +63,7 @@ func (a *app) policySetCommand() *cobra.Command {
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
+	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
 	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
 	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
 	fl.StringVar(&f.probe, "probe", "", "probe plugin for the endpoints, or none")
@@ -82,13 +85,16 @@ func (f *policyFlags) request(a *app, service string) (*donav1.SetServicePolicyR
 	request := &donav1.SetServicePolicyRequest{
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 	}
+	if f.perBatchSet {
+		request.AuditPerBatch = &f.perBatch
+	}
 	if f.holdSet {
 		request.HoldNewVariants = &f.hold
 	}
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, usage("--clear-residency cannot be combined with --region")
-	case len(f.regions) == 0 && !f.clear && !f.holdSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case len(f.regions) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, usage("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {

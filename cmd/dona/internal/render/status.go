@@ -217,6 +217,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		}
 		out = append(out, line("plan", text))
 	}
+	if p.GetAuditPerBatch() {
+		out = append(out, line("audit", "entries for each client report"))
+	}
 	if p.GetHoldNewVariants() {
 		out = append(out, line("variants", "new variants get no traffic until a rollout, weight or flag selects them"))
 	}

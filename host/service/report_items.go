@@ -1,0 +1,160 @@
+package service
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/limits"
+)
+
+// serviceItems are the valid items of one report about one service. They are validated
+// and aggregated before the report reaches the store's write queue.
+type serviceItems struct {
+	service string
+	stats
+	open      []*donav1.OpenCalls
+	applied   []*donav1.AppliedConfig
+	decisions map[decision]uint64
+
+	total     uint32 // items, including invalid ones
+	invalid   uint32
+	offTime   uint32 // invalid because of their timestamp
+	audited   uint32 // valid decisions and exposures
+	auditLost bool   // a decision or exposure is among offTime
+}
+
+// decision identifies a group of equal residency decisions.
+type decision struct {
+	verdict, regions, endpoint, region, rule string
+	version                                  uint64
+	violation                                bool // allowed into a region outside regions
+}
+
+func compareDecisions(a, b decision) int {
+	return cmp.Or(cmp.Compare(a.verdict, b.verdict), cmp.Compare(a.regions, b.regions), cmp.Compare(a.endpoint, b.endpoint),
+		cmp.Compare(a.region, b.region), cmp.Compare(a.rule, b.rule), cmp.Compare(a.version, b.version))
+}
+
+// splitBatch returns the items of a batch by service, in order of appearance.
+func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
+	byService := map[string]*serviceItems{}
+	var s *serviceItems
+	earliest, latest := wall.Add(-limits.ReportBehind).UnixMilli(), wall.Add(limits.ReportAhead).UnixMilli()
+	// accept points s at the item's service and reports whether to keep the item.
+	accept := func(service string, unixMS int64, valid, audited bool) bool {
+		if s == nil || s.service != service {
+			if s = byService[service]; s == nil {
+				s = &serviceItems{service: service}
+				byService[service], all = s, append(all, s)
+			}
+		}
+		s.total++
+		if unixMS < earliest || unixMS > latest {
+			s.offTime++
+			s.auditLost, valid = s.auditLost || audited && valid, false
+		}
+		if !valid {
+			s.invalid++
+		} else if audited {
+			s.audited++
+		}
+		return valid
+	}
+	for _, c := range b.Calls {
+		if accept(c.GetService(), c.GetUnixMs(), validCall(c), false) {
+			s.calls = append(s.calls, c)
+		}
+	}
+	for _, c := range b.Abandoned {
+		if accept(c.GetService(), c.GetUnixMs(), validCall(c), false) {
+			s.abandoned = append(s.abandoned, c)
+		}
+	}
+	for _, c := range b.Open {
+		if accept(c.GetService(), latest, limits.OptionalName(c.GetVariant()) == nil && uint64(c.GetCount()) <= limits.CountPerItem, false) {
+			s.open = append(s.open, c)
+		}
+	}
+	for _, a := range b.Applied {
+		if accept(a.GetService(), latest, limits.Text(a.GetRejectedReason(), limits.RejectedLen) == nil, false) {
+			s.applied = append(s.applied, a)
+		}
+	}
+	for _, e := range b.Exposures {
+		if accept(e.GetService(), e.GetUnixMs(), validExposure(e), true) {
+			increment(&s.exposures, sighting{seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion}, e.UnixMs / 1000}, 1)
+		}
+	}
+	for _, e := range b.Audits {
+		if accept(e.GetService(), e.GetUnixMs(), validDecision(e), true) {
+			increment(&s.decisions, decisionOf(e), uint64(max(e.Count, 1)))
+		}
+	}
+	return all
+}
+
+func increment[K comparable](counts *map[K]uint64, key K, n uint64) {
+	if *counts == nil {
+		*counts = map[K]uint64{}
+	}
+	(*counts)[key] += n
+}
+
+func decisionOf(e *donav1.AuditEvent) decision {
+	regions := e.AllowedRegions
+	if !slices.IsSorted(regions) {
+		regions = slices.Sorted(slices.Values(regions))
+	}
+	d := decision{verdict: "deny", regions: audit.Value(regions), endpoint: e.EndpointId, region: e.EndpointRegion, rule: e.RuleId, version: e.ConfigVersion}
+	if e.Decision == donav1.AuditEvent_DECISION_ALLOW {
+		d.verdict, d.violation = "allow", len(regions) > 0 && !slices.Contains(regions, e.EndpointRegion)
+	}
+	return d
+}
+
+func validCall(c *donav1.CallOutcome) bool {
+	return c != nil && (c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
+		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
+		limits.Text(c.Code, limits.CodeLen) == nil &&
+		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem
+}
+
+func validExposure(e *donav1.Exposure) bool {
+	return e != nil && limits.Name(e.Flag) == nil && limits.OptionalName(e.Variant) == nil &&
+		reasonWords[e.Reason] != "" && len(e.UnitDigest) <= limits.UnitDigestLen
+}
+
+func validDecision(e *donav1.AuditEvent) bool {
+	if e == nil || len(e.AllowedRegions) > limits.RegionsPerRule {
+		return false
+	}
+	for i, region := range e.AllowedRegions { // CheckRegions would format a field name for each
+		if limits.Name(region) != nil || slices.Contains(e.AllowedRegions[:i], region) {
+			return false
+		}
+	}
+	return (e.Decision == donav1.AuditEvent_DECISION_ALLOW || e.Decision == donav1.AuditEvent_DECISION_DENY) &&
+		(e.EndpointId == "" || limits.ID(e.EndpointId) == nil) &&
+		limits.OptionalName(e.EndpointRegion) == nil &&
+		(e.RuleId == "" || limits.ID(e.RuleId) == nil) &&
+		limits.Text(e.RequestId, limits.RequestIDLen) == nil && uint64(e.Count) <= limits.CountPerItem
+}
+
+// reasonWords has each reason as the audit log spells it.
+var reasonWords = func() map[donav1.Reason]string {
+	words := map[donav1.Reason]string{}
+	for value, name := range donav1.Reason_name {
+		words[donav1.Reason(value)] = word(name, "REASON_")
+	}
+	return words
+}()
+
+// word is an enum value as people and logs write it: allow for DECISION_ALLOW.
+func word(name, prefix string) string {
+	return strings.ToLower(strings.TrimPrefix(name, prefix))
+}

@@ -1,0 +1,186 @@
+package service
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+const (
+	// A host is busy for busyFor after busyReporters clients reported within busyWindow.
+	// Counting clients rather than reports keeps one fast client from being delayed.
+	busyReporters = 128
+	busyWindow    = 2 * time.Second
+	busyFor       = 10 * time.Second
+
+	// groupDelay is how long a busy host collects reports for one commit.
+	groupDelay      = 100 * time.Millisecond
+	maxGroupReports = 256
+	maxGroupItems   = 32_768
+
+	// maxWaitingItems bounds the reports in progress. Those that a running rollout
+	// depends on may use twice as much.
+	maxWaitingItems = 300_000
+)
+
+// reportQueue is the scheduling state of Reports.
+type reportQueue struct {
+	measuring sync.Map // set of services with a running rollout
+
+	mu            sync.Mutex
+	running       bool
+	reporters     map[string]bool // since windowStart
+	windowStart   time.Time
+	busyUntil     time.Time
+	waitingItems  int
+	queue         []*report
+	buffered      map[string]stats
+	bufferedItems int
+
+	reportsWaiting, groupFull   chan struct{}
+	statsWaiting, statsHalfFull chan struct{}
+}
+
+func newReportQueue() *reportQueue {
+	return &reportQueue{
+		reporters: map[string]bool{}, buffered: map[string]stats{},
+		reportsWaiting: make(chan struct{}, 1), groupFull: make(chan struct{}, 1),
+		statsWaiting: make(chan struct{}, 1), statsHalfFull: make(chan struct{}, 1),
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func errOverloaded() error {
+	return refusal.New(refusal.Exhausted, "too many reports are waiting for the store; retry the same batch")
+}
+
+// admit sheds a report, queues it, or leaves it for the caller to commit.
+func (q *reportQueue) admit(r *report) (queued bool, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	scale := 1
+	if r.urgent {
+		scale = 2
+	}
+	if q.waitingItems > scale*maxWaitingItems || q.bufferedItems > scale*maxBufferedStats {
+		return false, errOverloaded()
+	}
+	q.waitingItems += r.size
+	now := time.Now()
+	if now.Sub(q.windowStart) > busyWindow {
+		q.windowStart = now
+		clear(q.reporters)
+	}
+	if len(q.reporters) < busyReporters {
+		q.reporters[r.id] = true
+	} else {
+		q.busyUntil = now.Add(busyFor)
+	}
+	if !q.running || now.After(q.busyUntil) {
+		return false, nil
+	}
+	q.queue = append(q.queue, r)
+	signal(q.reportsWaiting)
+	if len(q.queue) >= maxGroupReports || q.waitingItems >= maxGroupItems {
+		signal(q.groupFull)
+	}
+	return true, nil
+}
+
+func (q *reportQueue) finish(group []*report) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, r := range group {
+		q.waitingItems -= r.size
+		close(r.done)
+	}
+}
+
+// nextGroup dequeues reports. Urgent ones come first, for up to half of a group.
+func (q *reportQueue) nextGroup() (group []*report) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items := 0
+	take := func(urgentOnly bool, share int) {
+		q.queue = slices.DeleteFunc(q.queue, func(r *report) bool {
+			if urgentOnly && !r.urgent || len(group) >= maxGroupReports/share || items >= maxGroupItems/share {
+				return false
+			}
+			group, items = append(group, r), items+r.size
+			return true
+		})
+	}
+	take(true, 2)
+	take(false, 1)
+	if len(q.queue) > 0 {
+		signal(q.reportsWaiting)
+		signal(q.groupFull)
+	}
+	return group
+}
+
+// Run commits reports in groups while many clients are reporting, until ctx ends.
+// Without it, every report is a transaction of its own.
+func (r *Reports) Run(ctx context.Context) error {
+	setRunning := func(running bool) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.running = running
+	}
+	// Writes get one more second at shutdown.
+	writes, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })
+
+	setRunning(true)
+	var flusher sync.WaitGroup
+	flusher.Go(func() {
+		for awaitBatch(ctx, r.statsWaiting, r.statsHalfFull, statsDelay) {
+			r.flushStats(writes)
+		}
+	})
+	for awaitBatch(ctx, r.reportsWaiting, r.groupFull, groupDelay) {
+		r.commitGroup(writes, r.nextGroup())
+	}
+	setRunning(false)
+	for group := r.nextGroup(); len(group) > 0; group = r.nextGroup() {
+		r.commitGroup(writes, group)
+	}
+	flusher.Wait()
+	r.flushStats(writes)
+	return nil
+}
+
+// awaitBatch waits for work, then for delay or a full batch. It returns false when ctx ends.
+func awaitBatch(ctx context.Context, work, full <-chan struct{}, delay time.Duration) bool {
+	select {
+	case <-work:
+	case <-ctx.Done():
+	}
+	select {
+	case <-time.After(delay):
+	case <-full:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// commitGroup keeps best-effort reports apart, because a store that rejects durable
+// writes can still accept them.
+func (r *Reports) commitGroup(ctx context.Context, group []*report) {
+	for _, d := range []store.Durability{store.Soft, store.Hard} {
+		if some := slices.DeleteFunc(slices.Clone(group), func(one *report) bool { return one.durability != d }); len(some) > 0 {
+			r.commit(ctx, some, true)
+		}
+	}
+}

@@ -1,0 +1,191 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/store"
+)
+
+const (
+	// statsDelay is how long a busy host buffers the statistics of a service without a
+	// running rollout. Writing them costs many times more than the rest of a report.
+	statsDelay = time.Second
+	// maxBufferedStats bounds the buffer, in items.
+	maxBufferedStats   = 200_000
+	servicesPerStatsTx = 16
+)
+
+// rolloutCounter is a CallCounter that runs rollouts.
+type rolloutCounter interface {
+	ReportAbandoned(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error
+	ReportOpen(tx store.Tx, service, reporter string, calls []*donav1.OpenCalls) error
+	Measuring(tx store.ReadTx, service string) (bool, error)
+	ReportKeys(service string, variants []string) []string
+}
+
+// stats are the best-effort part of reports about one service. They feed rollout
+// analysis, load balancing and status.
+type stats struct {
+	calls, abandoned []*donav1.CallOutcome
+	exposures        map[sighting]uint64
+}
+
+func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) }
+
+func (s *stats) add(other stats) {
+	s.calls, s.abandoned = append(s.calls, other.calls...), append(s.abandoned, other.abandoned...)
+	for e, n := range other.exposures {
+		increment(&s.exposures, e, n)
+	}
+}
+
+// measured reports whether the service had a running rollout at its last write.
+func (r *Reports) measured(service string) bool {
+	_, found := r.measuring.Load(service)
+	return found
+}
+
+// statsKeys lists the records that writeStats reads.
+func (r *Reports) statsKeys(service string, s stats) (keys []string) {
+	endpoints, variants, flags := map[string]bool{"": true}, map[string]bool{}, map[string]bool{}
+	for _, c := range s.calls {
+		variants[c.Variant] = true
+		if !endpoints[c.EndpointId] {
+			endpoints[c.EndpointId] = true
+			keys = append(keys, endpointKey(service, c.EndpointId), callsKey(service, c.EndpointId))
+		}
+	}
+	for e := range s.exposures {
+		if !flags[e.flag] {
+			flags[e.flag] = true
+			keys = append(keys, flagKey(service, e.flag), exposureKey(service, e.flag))
+		}
+	}
+	if r.rollouts != nil {
+		keys = append(keys, r.rollouts.ReportKeys(service, slices.Collect(maps.Keys(variants)))...)
+	}
+	return keys
+}
+
+// writeStats returns how many calls it dropped because a record is corrupt.
+func (r *Reports) writeStats(tx store.Tx, service string, s stats) (dropped uint32, err error) {
+	if s.size() == 0 {
+		return 0, nil
+	}
+	if _, err := tx.GetMany(r.statsKeys(service, s)...); err != nil {
+		return 0, err
+	}
+	return r.writeFetchedStats(tx, service, s)
+}
+
+func (r *Reports) writeFetchedStats(tx store.Tx, service string, s stats) (dropped uint32, err error) {
+	wall := r.wall()
+	if err := r.writeCalls(tx, service, s.calls, wall); errors.Is(err, store.ErrDamaged) {
+		dropped += uint32(len(s.calls))
+	} else if err != nil {
+		return 0, err
+	}
+	if r.rollouts != nil {
+		if err := r.rollouts.ReportAbandoned(tx, service, s.abandoned, wall); errors.Is(err, store.ErrDamaged) {
+			dropped += uint32(len(s.abandoned))
+		} else if err != nil {
+			return 0, err
+		}
+		// This is only a scheduling hint, so a run that does not commit may set it.
+		if measuring, err := r.rollouts.Measuring(tx, service); err != nil {
+			return 0, err
+		} else if measuring {
+			r.measuring.LoadOrStore(service, nil)
+		} else {
+			r.measuring.Delete(service)
+		}
+	}
+	return dropped, addExposures(tx, service, s.exposures, wall)
+}
+
+func (r *Reports) writeCalls(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {
+	if len(calls) == 0 {
+		return nil
+	}
+	if err := r.counter.Report(tx, service, calls, wall); err != nil {
+		return err
+	}
+	sums := map[string]*Calls{}
+	for _, c := range calls {
+		sum := sums[c.EndpointId]
+		if sum == nil {
+			sum = &Calls{}
+			sums[c.EndpointId] = sum
+		}
+		sum.Add(c)
+	}
+	delete(sums, "")
+	for id, sum := range sums {
+		if err := r.plane.CountCalls(tx, service, id, *sum); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bufferStats keeps statistics for the next flushStats.
+func (r *Reports) bufferStats(service string, s stats) {
+	if s.size() == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := r.buffered[service]
+	all.add(s)
+	r.buffered[service] = all
+	r.bufferedItems += s.size()
+	signal(r.statsWaiting)
+	if r.bufferedItems > maxBufferedStats/2 {
+		signal(r.statsHalfFull)
+	}
+}
+
+func (r *Reports) flushStats(ctx context.Context) {
+	r.mu.Lock()
+	buffered := r.buffered
+	r.buffered, r.bufferedItems = map[string]stats{}, 0
+	r.mu.Unlock()
+	for services := range slices.Chunk(slices.Sorted(maps.Keys(buffered)), servicesPerStatsTx) {
+		var keys []string
+		var calls, dropped uint32
+		for _, service := range services {
+			s := buffered[service]
+			keys = append(append(keys, headKey(service)), r.statsKeys(service, s)...)
+			calls += uint32(len(s.calls) + len(s.abandoned))
+		}
+		err := r.plane.store.Update(ctx, store.Soft, func(tx store.Tx) error {
+			dropped = 0
+			if _, err := tx.GetMany(keys...); err != nil {
+				return err
+			}
+			for _, service := range services {
+				if exists, err := r.plane.Exists(tx, service); err != nil {
+					return err
+				} else if !exists {
+					continue // deleted since the report
+				}
+				n, err := r.writeFetchedStats(tx, service, buffered[service])
+				if err != nil {
+					return err
+				}
+				dropped += n
+			}
+			return nil
+		})
+		if err != nil {
+			dropped = calls // a retry could count them twice
+		}
+		r.dropped.WithLabelValues(dropOther).Add(float64(dropped))
+	}
+}

@@ -1,0 +1,251 @@
+package service
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// reportTx is one run of the transaction that counts a group of reports.
+type reportTx struct {
+	*Reports
+	tx        store.Tx
+	grouped   bool // statistics are merged, and may be written later
+	storeFull bool // only counters may be written, no audit entries
+	services  map[string]*reportedService
+}
+
+// reportedService is the state of one service that all reports of a group share.
+type reportedService struct {
+	head     *statev1.ServiceHead // nil if the service is unknown or corrupt
+	loaded   bool                 // pending and perBatch are set
+	pending  *audit.Pending       // nil if the chain is corrupt
+	perBatch bool
+	stats    stats // not written yet
+}
+
+func (t *reportTx) run(group []*report) error {
+	if err := t.prefetch(group); err != nil {
+		return err
+	}
+	for _, r := range group {
+		if err := t.count(r); err != nil {
+			return err
+		}
+	}
+	for name, s := range t.services {
+		if s.pending != nil {
+			if err := s.pending.Save(t.tx); err != nil {
+				return err
+			}
+		}
+		if t.grouped && t.measured(name) { // a rollout must see its calls without delay
+			if _, err := t.writeStats(t.tx, name, s.stats); err != nil {
+				return err
+			}
+			s.stats = stats{}
+		}
+	}
+	return nil
+}
+
+// prefetch reads the group's records in one round trip.
+func (t *reportTx) prefetch(group []*report) error {
+	keys := make([]string, 0, 6*len(group))
+	for _, r := range group {
+		if r.sequence != 0 {
+			keys = append(keys, fenceKey(r.by.Name(r.id)))
+		}
+		for _, items := range r.items {
+			if limits.Service(items.service) != nil {
+				continue
+			}
+			keys = append(keys, headKey(items.service))
+			if !r.by.owns(items.service) {
+				keys = append(keys, sharedKey(items.service))
+			}
+			if items.audited > 0 {
+				keys = append(append(keys, policyKey(items.service)), audit.PendingKeys(items.service, t.plane.host)...)
+			}
+		}
+	}
+	_, err := t.tx.GetMany(keys...)
+	return err
+}
+
+func fenceKey(reporter string) string { return "fence/" + reporter } // of host/session
+
+func (t *reportTx) count(r *report) error {
+	r.result = reportResult{}
+	fence, err := session.Fence(t.tx, r.by.Name(r.id), r.sequence, r.digest)
+	switch {
+	case refusal.Is(err, refusal.Aborted), refusal.Is(err, refusal.AlreadyExists), errors.Is(err, store.ErrDamaged):
+		r.result.err = err // nothing was written, so the rest of the group can commit
+		return nil
+	case err != nil:
+		return err
+	case fence.Kind == session.Replay:
+		r.result = reportResult{replay: true, dropped: fence.Dropped}
+		return nil
+	}
+	for _, items := range r.items {
+		s, err := t.service(r.by, items.service)
+		if err != nil {
+			return err
+		}
+		if s == nil {
+			r.result.dropped += items.total
+			continue
+		}
+		r.result.dropped += items.invalid
+		r.result.offTime += items.offTime
+		r.result.applied = append(r.result.applied, items.applied...)
+		if err := t.countItems(r, s, items, fence.Gap); err != nil {
+			return err
+		}
+	}
+	if fence.Kind == session.Accepted && r.result.dropped > 0 {
+		return session.FenceDropped(t.tx, r.by.Name(r.id), r.result.dropped)
+	}
+	return nil
+}
+
+// service returns nil if the service is unknown, corrupt or not shared with the
+// reporter. The reporter's region is not checked: its client may have moved.
+func (t *reportTx) service(by Reporter, name string) (*reportedService, error) {
+	s := t.services[name]
+	if s == nil {
+		s = &reportedService{}
+		t.services[name] = s
+		if limits.Service(name) == nil {
+			head := new(statev1.ServiceHead)
+			if version, err := load(t.tx, headKey(name), head); ignoreDamage(err) != nil {
+				return nil, err
+			} else if version != 0 {
+				s.head = head
+			}
+		}
+	}
+	if s.head == nil {
+		return nil, nil
+	}
+	if !by.owns(name) {
+		if shared, err := t.plane.Shared(t.tx, name); err != nil || !consumes(shared, by.Service) {
+			return nil, ignoreDamage(err)
+		}
+	}
+	return s, nil
+}
+
+func ignoreDamage(err error) error {
+	if errors.Is(err, store.ErrDamaged) {
+		return nil
+	}
+	return err
+}
+
+func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
+	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures}
+	r.result.dropped += uint32(items.size() - kept.size())
+	if items.audited > 0 || items.auditLost || gap > 0 {
+		if recorded, err := t.audit(r, s, items, gap); err != nil {
+			return err
+		} else if !recorded {
+			r.result.dropped += items.audited
+			kept.exposures = nil
+		}
+	}
+	if t.rollouts != nil && len(items.open) > 0 {
+		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
+			r.result.dropped += uint32(len(items.open))
+		} else if err != nil {
+			return err
+		}
+	}
+	if t.grouped {
+		s.stats.add(kept)
+		return nil
+	}
+	dropped, err := t.writeStats(t.tx, items.service, kept)
+	r.result.dropped += dropped
+	return err
+}
+
+func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*donav1.CallOutcome {
+	unknown := func(c *donav1.CallOutcome) bool {
+		return !slices.ContainsFunc(head.Cells, func(cell *statev1.Cell) bool { return cell.Variant == c.Variant })
+	}
+	if !slices.ContainsFunc(calls, unknown) {
+		return calls
+	}
+	return slices.DeleteFunc(slices.Clone(calls), unknown) // the transaction may run again
+}
+
+// audit records a report's decisions, exposures and gaps, as counts or as entries.
+func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap uint64) (recorded bool, err error) {
+	if !s.loaded {
+		policy, err := t.plane.Policy(t.tx, items.service)
+		if ignoreDamage(err) != nil {
+			return false, err
+		}
+		if s.pending, err = t.plane.audit.Pending(t.tx, items.service, t.plane.host); ignoreDamage(err) != nil {
+			return false, err
+		}
+		s.loaded, s.perBatch = true, policy.GetAuditPerBatch() && !t.storeFull
+	}
+	if s.pending == nil {
+		return false, nil
+	}
+	var counts audit.Counts
+	var entries []audit.Entry
+	var exposures map[seen]uint64
+	for e, n := range items.exposures {
+		if s.perBatch {
+			increment(&exposures, e.seen, n)
+		} else {
+			counts.Exposure(e.flag, e.variant, reasonWords[e.reason], e.version, n)
+		}
+	}
+	if exposures != nil {
+		entries = append(entries, audit.Entry{Kind: "flag.exposure", Detail: exposureDetail(exposures)})
+	}
+	var immediate map[decision]uint64
+	for d, n := range items.decisions {
+		if s.perBatch || d.violation && !t.storeFull {
+			increment(&immediate, d, n)
+		} else {
+			counts.Decision(d.verdict, d.regions, d.region, d.rule, d.version, n)
+		}
+	}
+	for _, d := range slices.SortedFunc(maps.Keys(immediate), compareDecisions) {
+		entries = append(entries, audit.Entry{Kind: "call.decision", Detail: map[string]string{
+			"decision": d.verdict, "allowed_regions": d.regions, "endpoint_id": d.endpoint, "endpoint_region": d.region, "rule_id": d.rule,
+			"config_version": strconv.FormatUint(d.version, 10), "count": strconv.FormatUint(immediate[d], 10),
+		}})
+	}
+	if gap > 0 && s.perBatch {
+		entries = append(entries, audit.Entry{Kind: "stats.gap", Detail: map[string]string{"reporter_id": r.id, "missing": strconv.FormatUint(gap, 10)}})
+	} else if gap > 0 {
+		s.pending.Gap(audit.GapClient, gap)
+	}
+	if items.auditLost {
+		s.pending.Gap(audit.GapTime, 1)
+	}
+	for _, e := range entries {
+		e.Actor = r.by.Actor
+		if err := t.plane.audit.Append(t.tx, items.service, e); err != nil {
+			return false, err
+		}
+	}
+	return s.pending.Add(counts, t.storeFull), nil
+}
