@@ -24,7 +24,7 @@ func (h *Host) serveAside() error {
 		if err != nil {
 			return fmt.Errorf("http.ops_listen: %w; choose another address with --http-ops-listen", err)
 		}
-		server := h.newHTTP()
+		server := h.newHTTP(h.opsRoutes())
 		server.TLSConfig = nil
 		h.start(&aside{name: "ops", server: server, listener: listener})
 	}

@@ -32,9 +32,11 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/pool/rest"
 	"github.com/dodona-project/dodona/host/pool/supply"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/service"
@@ -77,7 +79,6 @@ type Host struct {
 	checker  *check.Checker
 	pool     *pool.Pool
 	supply   *supply.Supplier
-	extract  http.Handler // of extractions over HTTP; nil while the host waits for its store
 	strategy *strategies
 	issuer   *identity.Issuer // nil: no identities are issued here, or not yet
 	grpc     *grpc.Server
@@ -95,6 +96,10 @@ type Host struct {
 	lost  func() snapshot.Gap    // what a fault of the store may have taken after clients have seen it
 
 	grpcListener, httpListener net.Listener
+
+	routes        atomic.Pointer[apiRoutes]
+	roles         *access.Mapping
+	extractTokens *rest.Tokens
 
 	identity      api.Identity // this host's own; nil = nobody here has one
 	domain        spiffeid.TrustDomain
@@ -123,6 +128,9 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 	exported, err := telemetry.Read(os.Getenv)
 	if err != nil {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
+	}
+	if err := h.loadRoles(); err != nil {
+		return nil, err
 	}
 	if err := h.openIdentity(); err != nil {
 		return nil, err
@@ -237,7 +245,7 @@ func (h *Host) wire() (err error) {
 	edge.Workers, edge.PoolAdmin = &api.WorkerControlPlane{Fleet: h.pool, Stopping: h.stopping}, &api.PoolAdmin{Pool: h.pool}
 	edge.Published = h.pool.Environment
 	edge.Registerer, edge.Calls = h.metrics, h.export.Calls
-	h.grpc, err = api.New(edge)
+	h.grpc, err = h.openEdge(edge)
 	return err
 }
 
@@ -324,7 +332,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("scrub", h.scrub.Run)
 	loop("retention", h.retention().Run)
 	go func() { failed <- h.grpc.Serve(h.grpcListener) }()
-	h.http = h.newHTTP() // with the identity that there is by now
+	h.http = h.newHTTP(h.allRoutes()) // with the identity that there is by now
 	go func() { failed <- h.serveHTTP(h.httpListener) }()
 	if h.own != nil {
 		loop("host identity", h.own.run)
@@ -364,7 +372,7 @@ func (h *Host) stop(cancel context.CancelFunc, loops *sync.WaitGroup) {
 	if h.bootstrap != nil {
 		h.bootstrap.Stop()
 	}
-	_ = h.http.Close()
+	h.stopHTTP()
 	cancel()
 	loops.Wait()
 	h.withdraw()
@@ -401,7 +409,7 @@ func (h *Host) listen() (err error) {
 		_ = h.grpcListener.Close()
 		return fmt.Errorf("http.listen: %w; choose another address with --http-listen", err)
 	}
-	h.http = h.newHTTP()
+	h.http = h.newHTTP(h.allRoutes())
 	return nil
 }
 

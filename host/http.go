@@ -10,35 +10,20 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/plugins"
 )
 
-// newHTTP serves /metrics, /healthz (the process is not stuck) and /readyz (it can do
-// its work; when not, each reason on a line).
-func (h *Host) newHTTP() *http.Server {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", known(h.identity, promhttp.HandlerFor(h.metrics, promhttp.HandlerOpts{Registry: h.metrics})))
-	mux.HandleFunc("GET /healthz", h.serveLiveness)
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if reasons := h.notReady(); len(reasons) > 0 {
-			http.Error(w, strings.Join(reasons, "\n"), http.StatusServiceUnavailable)
-			return
-		}
-		_, _ = fmt.Fprintln(w, "ready")
-	})
-	if h.extract != nil {
-		mux.Handle("/v1/", h.extract)
-	}
+func (h *Host) newHTTP(mux *http.ServeMux) *http.Server {
 	s := &http.Server{
 		Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 8 << 10,
 		ErrorLog: h.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // of handshakes that fail, one a line
 	}
 	if h.identity != nil {
-		s.TLSConfig = h.httpTLS()
+		s.TLSConfig = api.HTTPServerTLS(h.identity, h.domain)
 	}
 	return s
 }
@@ -63,6 +48,14 @@ func (h *Host) serveLiveness(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	_, _ = fmt.Fprintln(w, "ok")
+}
+
+func (h *Host) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	if reasons := h.notReady(); len(reasons) > 0 {
+		http.Error(w, strings.Join(reasons, "\n"), http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = fmt.Fprintln(w, "ready")
 }
 
 // notReady says what keeps the host from its work. It does not wait for

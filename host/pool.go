@@ -2,14 +2,9 @@ package host
 
 import (
 	"encoding/hex"
-	"net/http"
 	"os"
 
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
-
-	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/rest"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -35,9 +30,8 @@ func (h *Host) openPool(actions store.Store, probes *probes) error {
 		Resolver: secret.NewResolver(h.config.PoolSecrets, os.LookupEnv), Key: key,
 		Sources: source.Options{Dir: h.config.PoolLists}, Logger: h.log.Named("supply"),
 	})
-	o := rest.Options{Pool: h.pool, Certificate: h.operator, Logger: h.log.Named("rest")}
 	if file := h.config.PoolTokens; file != "" {
-		o.Tokens, err = rest.OpenTokens(file, func(err error) {
+		h.extractTokens, err = rest.OpenTokens(file, func(err error) {
 			if err != nil {
 				h.log.Error("invalid tokens file; keeping the previous tokens", "file", file, "error", err)
 			}
@@ -46,7 +40,6 @@ func (h *Host) openPool(actions store.Store, probes *probes) error {
 			return &config.Error{Problems: []config.Problem{{Where: "pool.tokens_file", Text: err.Error()}}}
 		}
 	}
-	h.extract = rest.New(o)
 	return nil
 }
 
@@ -70,22 +63,4 @@ func (b brokered) Again(tx store.Tx, plane, scope string, ids []string) error {
 
 func (b brokered) Braked(tx store.ReadTx, plane, scope string) (bool, error) {
 	return b.h.checks.Braked(tx, plane, scope)
-}
-
-// operator says which operator a request over HTTP comes from.
-func (h *Host) operator(r *http.Request) (actor string, ok bool) {
-	switch {
-	case h.config.Dev:
-		return api.DevActor, true
-	case r.TLS == nil:
-		return api.PlaintextActor, h.config.Plaintext
-	case len(r.TLS.PeerCertificates) == 0: // verified by the handshake, where there is one
-		return "", false
-	}
-	peer, err := x509svid.IDFromCert(r.TLS.PeerCertificates[0])
-	if err != nil {
-		return "", false
-	}
-	id, err := identity.ParseID(peer.String())
-	return peer.String(), err == nil && id.Kind == identity.Admin
 }

@@ -2,15 +2,10 @@ package host
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
-	"net/http"
 
-	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/config"
@@ -107,42 +102,4 @@ func (h *Host) serveHTTP(l net.Listener) error {
 		return h.http.Serve(l)
 	}
 	return h.http.ServeTLS(l, "", "") // without an identity it has no configuration, and fails
-}
-
-// httpTLS is the host's TLS, but that a client may come without a certificate.
-func (h *Host) httpTLS() *tls.Config {
-	c := api.ServerTLS(h.identity, h.domain)
-	c.ClientAuth = tls.RequestClientCert
-	verify := c.VerifyPeerCertificate
-	c.VerifyPeerCertificate = func(certs [][]byte, chains [][]*x509.Certificate) error {
-		if len(certs) == 0 {
-			return nil
-		}
-		return verify(certs, chains)
-	}
-	c.NextProtos = []string{"h2", "http/1.1"}
-	return c
-}
-
-// known lets those in who came with a certificate, as long as it holds: a connection may
-// outlive it.
-func known(bundle x509bundle.Source, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS == nil {
-			next.ServeHTTP(w, r)
-			return
-		}
-		no := ""
-		if certs := r.TLS.PeerCertificates; len(certs) == 0 {
-			no = "a client certificate from the host's trust domain is required"
-		} else if _, _, err := x509svid.Verify(certs, bundle); err != nil {
-			no = "the client certificate has expired or is no longer trusted; reconnect with a new one"
-		}
-		if no != "" {
-			w.Header().Set("Connection", "close")
-			http.Error(w, no, http.StatusUnauthorized)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -119,7 +118,7 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 	if h.secured() && h.identity == nil {
 		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; set identity.dir to avoid this")
 	} else {
-		server, err := api.New(h.edge())
+		server, err := h.openEdge(h.edge())
 		if err != nil {
 			return false, err
 		}
@@ -128,7 +127,7 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 		serving.Go(func() { failed <- h.serveHTTP(h.httpListener) })
 		end = func() {
 			drain(server, standByDrain) // an operator's call that ended the wait is under way
-			_ = h.http.Close()
+			h.stopHTTP()
 			serving.Wait()
 		}
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"math"
 	"net/netip"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -26,6 +28,11 @@ type caller struct {
 	actor string // as audit entries name it
 	roles []Role
 	id    identity.ID // without a kind: everyone at once, who may speak for anyone
+
+	leaf   *x509.Certificate // nil without a client certificate
+	scope  access.Scope      // of a deployer
+	mapped bool              // the role and id come from identity.roles_file
+	token  bool              // authenticated by an API token
 }
 
 type callerKey struct{}
@@ -47,13 +54,13 @@ var roleOf = map[identity.Kind]Role{
 }
 
 // callerOf is who has an identity.
-func callerOf(id identity.ID) caller {
-	return caller{actor: id.String(), id: id, roles: []Role{roleOf[id.Kind]}}
+func callerOf(id identity.ID) *caller {
+	return &caller{actor: id.String(), id: id, roles: []Role{roleOf[id.Kind]}}
 }
 
 // placed refuses workers and checkers of another environment than the one served: that
 // of the published configuration, where it names one, or else the host's.
-func (g *guard) placed(ctx context.Context, who caller, rule Rule) error {
+func (g *guard) placed(ctx context.Context, who *caller, rule *Rule) error {
 	if who.id.Environment == "" || slices.Contains(rule.Roles, Anyone) {
 		return nil
 	}
@@ -71,27 +78,40 @@ func (g *guard) placed(ctx context.Context, who caller, rule Rule) error {
 	return nil
 }
 
-// identify says who calls: whose certificate the connection was made with, and
-// without certificates whoever the configuration takes everyone for.
-func (g *guard) identify(ctx context.Context) (caller, *visitor, error) {
-	var v *visitor
+// identify authenticates a gRPC call by its connection's certificate.
+func (g *guard) identify(ctx context.Context) (client, error) {
+	c := client{caller: g.anonymous()}
 	if p, ok := peer.FromContext(ctx); ok {
-		v, _ = p.AuthInfo.(*visitor)
-	}
-	if v != nil {
-		if err := v.still(time.Now()); err != nil {
-			return caller{}, nil, err
+		if v, ok := p.AuthInfo.(*visitor); ok {
+			if err := v.still(time.Now()); err != nil {
+				return c, err
+			}
+			c.address = v.seat.address
+			if v.certs != nil {
+				c.caller, c.gone = v.caller, v.gone
+			}
 		}
 	}
-	switch {
-	case v != nil && v.certs != nil:
-		return v.caller, v, nil
-	case g.dev:
-		return caller{actor: DevActor, roles: everyone}, v, nil
-	case g.plaintext:
-		return caller{actor: PlaintextActor, roles: everyone}, v, nil
+	if c.caller == nil {
+		return c, status.Error(codes.Unauthenticated, "the caller has no identity")
 	}
-	return caller{}, nil, status.Error(codes.Unauthenticated, "the caller has no identity")
+	return c, nil
+}
+
+var (
+	devCaller       = &caller{actor: DevActor, roles: everyone}
+	plaintextCaller = &caller{actor: PlaintextActor, roles: everyone}
+)
+
+// anonymous returns the caller without a credential, or nil if one is required.
+func (g *guard) anonymous() *caller {
+	switch {
+	case g.dev:
+		return devCaller
+	case g.plaintext:
+		return plaintextCaller
+	}
+	return nil
 }
 
 // secretive are the methods that answer with credentials of proxies.
@@ -102,14 +122,12 @@ var secretive = map[string]bool{
 }
 
 // overheard refuses to send credentials in plaintext to another machine.
-func (g *guard) overheard(method string, v *visitor) error {
+func (g *guard) overheard(method, address string) error {
 	if !g.plaintext || !secretive[method] {
 		return nil
 	}
-	if v != nil {
-		if from, err := netip.ParseAddr(v.seat.address); err == nil && from.Unmap().IsLoopback() {
-			return nil
-		}
+	if from, err := netip.ParseAddr(address); err == nil && from.Unmap().IsLoopback() {
+		return nil
 	}
 	return status.Error(codes.PermissionDenied, "proxy credentials are sent in plaintext only over loopback; configure mTLS on hosts and workers")
 }
@@ -137,9 +155,11 @@ func (c caller) is(kind identity.Kind, field, name string) error {
 }
 
 // who is the caller of a call that was admitted.
-func who(ctx context.Context) caller {
-	c, _ := ctx.Value(callerKey{}).(caller)
-	return c
+func who(ctx context.Context) *caller {
+	if c, ok := ctx.Value(callerKey{}).(*caller); ok {
+		return c
+	}
+	return &caller{}
 }
 
 // actor is its name in audit entries.

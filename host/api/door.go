@@ -3,24 +3,21 @@ package api
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"net"
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
-	"google.golang.org/grpc/codes"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/access"
 )
 
 // Identity is who the host is and whose word it takes. What it returns may change at
@@ -42,32 +39,6 @@ const (
 	parting     = time.Second      // from telling a peer that it may not go on to hanging up
 )
 
-// ServerTLS is how a listener of the host proves who it is and asks who calls: TLS
-// 1.3, an X.509-SVID of one of the kinds of identities of the host's trust domain. A
-// session is never resumed: nothing would check the certificate again.
-func ServerTLS(id Identity, domain spiffeid.TrustDomain) *tls.Config {
-	c := tlsconfig.MTLSServerConfig(id, id, tlsconfig.AdaptMatcher(func(peer spiffeid.ID) error {
-		_, err := named(peer, domain)
-		return err
-	}))
-	c.MinVersion = tls.VersionTLS13
-	c.SessionTicketsDisabled = true
-	return c
-}
-
-// named reads a peer's SPIFFE ID: one of the kinds there are, of the host's own trust
-// domain.
-func named(peer spiffeid.ID, domain spiffeid.TrustDomain) (identity.ID, error) {
-	if peer.TrustDomain() != domain {
-		return identity.ID{}, fmt.Errorf("the peer is not in trust domain %s", domain)
-	}
-	id, err := identity.ParseID(peer.String())
-	if err != nil {
-		return identity.ID{}, fmt.Errorf("the peer's SPIFFE ID %w", err)
-	}
-	return id, nil
-}
-
 // door takes connections in: it has who comes prove an identity, counts, and sees to
 // it that nobody stays longer than the certificate lasts. It is the server's
 // credentials.TransportCredentials.
@@ -78,10 +49,15 @@ type door struct {
 	caps                             Caps
 	metrics                          *metrics
 	recheck, parting                 time.Duration
+	roles                            *access.Mapping
+	revocations                      Revocations
+	log                              hclog.Logger
+	warnings                         rate.Sometimes
 
-	mu    sync.Mutex
-	all   int
-	peers map[seat]*seats
+	mu       sync.Mutex
+	all      int
+	peers    map[seat]*seats
+	visitors map[*visitor]struct{} // open connections with a certificate
 }
 
 // seat is what connections and calls are counted by.
@@ -91,9 +67,13 @@ type seats struct{ connections, streams int }
 
 func newDoor(o Options, m *metrics) *door {
 	d := &door{TransportCredentials: insecure.NewCredentials(), identity: o.Identity, domain: o.TrustDomain, caps: o.Caps, metrics: m,
-		recheck: cmp.Or(o.Reauthorise, reauthorise), parting: parting, peers: map[seat]*seats{}}
+		recheck: cmp.Or(o.Reauthorise, reauthorise), parting: parting, peers: map[seat]*seats{}, visitors: map[*visitor]struct{}{},
+		roles: o.Roles, revocations: o.Revocations, log: o.Logger, warnings: rate.Sometimes{Interval: 10 * time.Second}}
+	if o.Revocations != nil {
+		o.Revocations.OnChange(d.closeRevoked)
+	}
 	if o.Identity != nil {
-		d.TransportCredentials = credentials.NewTLS(ServerTLS(o.Identity, o.TrustDomain))
+		d.TransportCredentials = credentials.NewTLS(serverTLS(o.Identity, d.accept))
 	}
 	return d
 }
@@ -211,7 +191,7 @@ type visitor struct {
 	credentials.AuthInfo
 	door   *door
 	seat   seat
-	caller caller // of TLS; without it, guard decides
+	caller *caller // of TLS; without it, guard decides
 	certs  []*x509.Certificate
 	conn   *visited
 
@@ -231,11 +211,12 @@ func (v *visitor) know(certs []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	id, err := named(peer, v.door.domain)
+	c, err := resolve(peer, v.door.domain, v.door.roles)
 	if err != nil {
 		return err
 	}
-	v.certs, v.caller, v.seat.actor = certs, callerOf(id), peer.String()
+	c.leaf = certs[0]
+	v.certs, v.caller, v.seat.actor = certs, c, peer.String()
 	return nil
 }
 
@@ -245,8 +226,12 @@ func (v *visitor) begin() {
 		return
 	}
 	v.mu.Lock()
-	defer v.mu.Unlock()
 	v.timer = time.AfterFunc(v.until(time.Now()), v.look)
+	v.mu.Unlock()
+	v.door.mu.Lock()
+	v.door.visitors[v] = struct{}{}
+	v.door.mu.Unlock()
+	v.closeIfRevoked() // after the handshake, so that the peer's first call learns the reason
 }
 
 // until is how long a look at the certificate is good for.
@@ -263,33 +248,22 @@ func (v *visitor) look() {
 		return
 	}
 	now := time.Now()
-	if why := v.judge(now); why != nil {
+	if _, why := v.door.verify(v.certs, now); why != nil {
 		v.end(why)
+		v.timer.Stop()
 		v.timer = time.AfterFunc(v.door.parting, func() { _ = v.conn.Close() })
 		return
 	}
 	v.timer.Reset(max(v.until(now), time.Millisecond))
 }
 
-var (
-	errExpired   = status.Error(codes.Unauthenticated, "the client certificate has expired; reconnect with a new one")
-	errUntrusted = status.Error(codes.Unauthenticated, "the client certificate is no longer trusted; reconnect with a new one")
-)
-
-func (v *visitor) judge(now time.Time) error {
-	if !now.Before(v.certs[0].NotAfter) {
-		return errExpired
-	}
-	if _, _, err := x509svid.Verify(v.certs, v.door.identity, x509svid.WithTime(now)); err != nil {
-		return errUntrusted
-	}
-	return nil
-}
-
 // still is nil while the peer may make calls.
 func (v *visitor) still(now time.Time) error {
 	if v.certs != nil && !now.Before(v.certs[0].NotAfter) { // a clock that was set forward tells no timer
 		return errExpired
+	}
+	if v.certs != nil && v.door.revoked(v.seat.actor, v.certs[0]) {
+		return errRevoked
 	}
 	return context.Cause(v.gone)
 }
@@ -324,6 +298,9 @@ func (v *visitor) leave() {
 	}
 	v.mu.Unlock()
 	v.end(context.Canceled)
+	v.door.mu.Lock()
+	delete(v.door.visitors, v)
+	v.door.mu.Unlock()
 	v.door.release(v.seat, 1, 0)
 	v.door.leave()
 }

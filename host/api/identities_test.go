@@ -293,7 +293,7 @@ var unseen = func() map[string]bool {
 // be the caller's own.
 func TestObjectsAreNamed(t *testing.T) {
 	for method, rule := range api.Policy {
-		operators := len(rule.Roles) == 1 && rule.Roles[0] == api.Admin
+		operators := !slices.ContainsFunc(rule.Roles, func(r api.Role) bool { return r == api.Workload || r == api.Worker || r == api.Checker })
 		anyone := slices.Contains(rule.Roles, api.Anyone)
 		if named := rule.Object != ""; named == (operators || anyone) {
 			t.Errorf("%s, for %v, has the object %q", method, rule.Roles, rule.Object)

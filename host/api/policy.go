@@ -16,12 +16,14 @@ import (
 type Role string
 
 const (
-	Anyone   Role = "anyone"   // who has any identity of the trust domain; liveness only
+	Anyone   Role = "anyone"   // any authenticated caller
 	Workload Role = "workload" // an application: svc/<service>
 	Worker   Role = "worker"   // an egress worker: <environment>/worker/<id>
 	Checker  Role = "checker"  // a checker outside the hosts: <environment>/checker/<id>
 	Admin    Role = "admin"    // an operator: admin/<name>
 	Host     Role = "host"     // another host: host/<id>
+	Viewer   Role = "viewer"   // a read-only operator
+	Deployer Role = "deployer" // an operator of named services
 )
 
 // Rule is one row of the table: who may call an RPC, how much and how often.
@@ -61,13 +63,15 @@ const (
 
 var (
 	admins    = []Role{Admin}
+	operators = []Role{Admin, Viewer, Deployer}
 	workloads = []Role{Workload}
 	checkers  = []Role{Checker}
 	workers   = []Role{Worker}
 )
 
-func admin() Rule {
-	return Rule{Roles: admins, MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Control}
+// admin is the rule of an operator RPC. Deployers are also subject to [caller.authorize].
+func admin(also ...Role) Rule {
+	return Rule{Roles: append([]Role{Admin}, also...), MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Control}
 }
 
 // published carries a whole list or configuration.
@@ -124,25 +128,25 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
-	donav1.ControlPlane_SetFlag_FullMethodName:          admin(),
-	donav1.ControlPlane_StartRollout_FullMethodName:     admin(),
-	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(),
-	donav1.ControlPlane_SetWeights_FullMethodName:       admin(),
-	donav1.ControlPlane_RegisterArtifact_FullMethodName: admin(),
-	donav1.ControlPlane_CreateRelease_FullMethodName:    admin(),
-	donav1.ControlPlane_StartDeployment_FullMethodName:  admin(),
+	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
+	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
+	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(Deployer),
+	donav1.ControlPlane_SetWeights_FullMethodName:       admin(Deployer),
+	donav1.ControlPlane_RegisterArtifact_FullMethodName: admin(Deployer),
+	donav1.ControlPlane_CreateRelease_FullMethodName:    admin(Deployer),
+	donav1.ControlPlane_StartDeployment_FullMethodName:  admin(Deployer),
 	donav1.ControlPlane_SetIngress_FullMethodName:       admin(),
 	donav1.ControlPlane_SetSharedService_FullMethodName: admin(),
-	donav1.ControlPlane_SetServicePolicy_FullMethodName: admin(),
-	donav1.ControlPlane_GetStatus_FullMethodName:        admin(),
-	donav1.ControlPlane_WatchStatus_FullMethodName:      admin(),
-	donav1.ControlPlane_ListServices_FullMethodName:     admin(),
-	donav1.ControlPlane_ListArtifacts_FullMethodName:    admin(),
-	donav1.ControlPlane_ListReleases_FullMethodName:     admin(),
-	donav1.ControlPlane_DeleteService_FullMethodName:    admin(),
-	donav1.ControlPlane_DeleteRelease_FullMethodName:    admin(),
-	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(),
-	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(),
+	donav1.ControlPlane_SetServicePolicy_FullMethodName: admin(Deployer),
+	donav1.ControlPlane_GetStatus_FullMethodName:        admin(Viewer, Deployer),
+	donav1.ControlPlane_WatchStatus_FullMethodName:      admin(Viewer, Deployer),
+	donav1.ControlPlane_ListServices_FullMethodName:     admin(Viewer, Deployer),
+	donav1.ControlPlane_ListArtifacts_FullMethodName:    admin(Viewer, Deployer),
+	donav1.ControlPlane_ListReleases_FullMethodName:     admin(Viewer, Deployer),
+	donav1.ControlPlane_DeleteService_FullMethodName:    admin(Deployer),
+	donav1.ControlPlane_DeleteRelease_FullMethodName:    admin(Deployer),
+	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(Deployer),
+	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(Viewer, Deployer),
 
 	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
@@ -160,17 +164,17 @@ var Policy = map[string]Rule{
 	controlplanev1.PoolAdmin_SetUpstreamEnabled_FullMethodName: admin(),
 	controlplanev1.PoolAdmin_SetRouting_FullMethodName:         admin(),
 	controlplanev1.PoolAdmin_ImportProxies_FullMethodName:      imported(),
-	controlplanev1.PoolAdmin_ListProxies_FullMethodName:        admin(),
-	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(),
+	controlplanev1.PoolAdmin_ListProxies_FullMethodName:        admin(Viewer),
+	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_BeginDrain_FullMethodName:         admin(),
 	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
-	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(),
+	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),
 
-	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(),
+	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(Viewer),
 	donav1.HostAdmin_ReloadPlugin_FullMethodName:   reload(),
 	donav1.HostAdmin_ResetPlugin_FullMethodName:    admin(),
 	donav1.HostAdmin_TailPluginLogs_FullMethodName: admin(),
-	donav1.HostAdmin_GetHost_FullMethodName:        admin(),
+	donav1.HostAdmin_GetHost_FullMethodName:        admin(Viewer),
 	donav1.HostAdmin_AdoptStore_FullMethodName:     admin(),
 	donav1.HostAdmin_PruneAudit_FullMethodName:     whole(),
 	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: smallMessage, Rate: 1000, Burst: 4000},
@@ -184,6 +188,11 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_ListIdentities_FullMethodName:    admin(),
 	donav1.HostAdmin_RevokeIdentity_FullMethodName:    admin(),
 	donav1.HostAdmin_ReinstateIdentity_FullMethodName: admin(),
+
+	donav1.Access_CreateApiToken_FullMethodName: admin(),
+	donav1.Access_ListApiTokens_FullMethodName:  admin(),
+	donav1.Access_RevokeApiToken_FullMethodName: admin(),
+	donav1.Access_GetCaller_FullMethodName:      liveness(),
 
 	// All instances of a service are one identity: 10,000 of them renew SVIDs of an hour
 	// 5.6 times a second, and some of them start at once.

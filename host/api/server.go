@@ -1,9 +1,8 @@
-// Package api is the edge: gRPC services that identify the caller, look the call
-// up in one table of roles and limits, check the request, call one package, and
-// turn its answer into a transport status. No other package of the host knows
-// transport codes.
+// Package api is the host's edge. Each transport (gRPC, HTTP) authenticates its
+// callers; one guard then applies the table of roles and limits, calls a handler and
+// converts its error to a status. No other package of the host uses gRPC codes.
 //
-// host wires it: [New] returns a *grpc.Server with every service registered.
+// [NewEdge] returns the servers with every service registered.
 package api
 
 import (
@@ -11,24 +10,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
-	"strings"
+	"net/http"
 	"time"
 
+	"connectrpc.com/connect"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
-	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
 )
@@ -56,6 +54,8 @@ type Options struct {
 	Interceptors []grpc.ServerOption // more of them, behind the checks; for tests that count
 	SendTimeout  time.Duration       // a send blocked for longer ends a stream that is no feed; 0 = 10 s
 	Reauthorise  time.Duration       // how long a connection lives on one look at its certificate; 0 = 30 min
+	Revocations  Revocations         // nil = no certificate is revoked
+	Roles        *access.Mapping     // nil = only Dodona's own ID paths have roles
 }
 
 // Environment is that of the workers and checkers that may call; empty = nothing is said
@@ -64,20 +64,37 @@ type Environment func(ctx context.Context) (string, error)
 
 const defaultSendTimeout = 10 * time.Second
 
-// New returns a server with every service registered behind the same checks:
-// recover, identity, table, rate, size, deadline.
+// Edge is the host's API on all transports, with shared limits and metrics.
+type Edge struct {
+	GRPC *grpc.Server
+	HTTP http.Handler // the operator RPCs, at /<service>/<method>
+
+	guard *guard
+}
+
+// New returns the gRPC server of a new [Edge].
 func New(o Options) (*grpc.Server, error) {
+	e, err := NewEdge(o)
+	if err != nil {
+		return nil, err
+	}
+	return e.GRPC, nil
+}
+
+// NewEdge registers every service behind the same checks.
+func NewEdge(o Options) (*Edge, error) {
 	if (o.Identity == nil) != (o.Dev || o.Plaintext) {
 		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
 	o.Bounds = o.Bounds.filled()
-	g := &guard{dev: o.Dev, plaintext: o.Plaintext, waiting: o.ControlPlane == nil, log: o.Logger, limiters: newLimiters(), parsing: newParsing(snapshot.Codec()),
+	g := &guard{dev: o.Dev, plaintext: o.Plaintext, waiting: o.ControlPlane == nil, log: o.Logger, limiters: newLimiters(), lookups: newLimiters(), parsing: newParsing(snapshot.Codec()),
 		environment: o.Environment, published: o.Published, sendTimeout: cmp.Or(o.SendTimeout, defaultSendTimeout), longest: o.Bounds.StreamDuration}
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {
 		return nil, fmt.Errorf("api: metrics: %w", err)
 	}
 	g.pressure.read = o.Memory
+	g.door = newDoor(o, g.metrics)
 	options := append(snapshot.ServerOptions(),
 		grpc.ForceServerCodecV2(g.parsing),
 		grpc.ChainUnaryInterceptor(g.unary),
@@ -94,165 +111,82 @@ func New(o Options) (*grpc.Server, error) {
 		options = append(options, grpc.StatsHandler(o.Calls))
 	}
 	if !o.Dev {
-		options = append(options, grpc.Creds(newDoor(o, g.metrics)))
+		options = append(options, grpc.Creds(g.door))
 	}
 	server := grpc.NewServer(append(options, o.Interceptors...)...)
+	web := &httpAPI{guard: g, maxBytes: o.Bounds.MessageBytes, traces: o.Calls, errors: connect.NewErrorWriter(), methods: map[string]*httpMethod{}}
+	both := bothTransports{server, web}
 	if o.ControlPlane != nil {
-		donav1.RegisterControlPlaneServer(server, o.ControlPlane)
+		donav1.RegisterControlPlaneServer(both, o.ControlPlane)
 		controlplanev1.RegisterCheckerControlPlaneServer(server, o.Checkers)
 		controlplanev1.RegisterWorkerControlPlaneServer(server, o.Workers)
-		controlplanev1.RegisterPoolAdminServer(server, o.PoolAdmin)
+		controlplanev1.RegisterPoolAdminServer(both, o.PoolAdmin)
 	} else { // admit answers for them
-		donav1.RegisterControlPlaneServer(server, donav1.UnimplementedControlPlaneServer{})
+		donav1.RegisterControlPlaneServer(both, donav1.UnimplementedControlPlaneServer{})
 		controlplanev1.RegisterCheckerControlPlaneServer(server, controlplanev1.UnimplementedCheckerControlPlaneServer{})
 		controlplanev1.RegisterWorkerControlPlaneServer(server, controlplanev1.UnimplementedWorkerControlPlaneServer{})
-		controlplanev1.RegisterPoolAdminServer(server, controlplanev1.UnimplementedPoolAdminServer{})
+		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
-	donav1.RegisterHostAdminServer(server, o.HostAdmin)
+	donav1.RegisterHostAdminServer(both, o.HostAdmin)
+	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
+	donav1.RegisterAccessServer(both, &accessServer{tokens: g.tokens})
 	donav1.RegisterIdentityServer(server, &renewals{host: o.HostAdmin})
 	grpc_health_v1.RegisterHealthServer(server, o.Health)
 	if o.Dev {
 		reflection.Register(server)
 	}
-	return server, nil
+	return &Edge{GRPC: server, HTTP: web, guard: g}, nil
 }
 
-// guard is what every call passes.
-type guard struct {
-	dev       bool
-	plaintext bool
-	waiting   bool // there is no control plane yet
-	log       hclog.Logger
-	limiters  *limiters
-	metrics   *metrics
-	parsing   parsing
-	pressure  pressure
-
-	environment string
-	published   Environment
-	sendTimeout time.Duration
-	longest     time.Duration // of a stream of a worker or checker
+type bothTransports struct {
+	grpc *grpc.Server
+	http *httpAPI
 }
 
-// admit identifies the caller and looks the call up. It returns who is at the other
-// end of the connection, when that is known.
-func (g *guard) admit(ctx context.Context, method string, stream bool, req any) (context.Context, Rule, *visitor, error) {
-	who, v, err := g.identify(ctx)
-	if err != nil {
-		return ctx, Rule{}, nil, err
-	}
-	rule, ok := Policy[method]
-	if !ok || rule.DevOnly && !g.dev || !who.may(rule.Roles) {
-		return ctx, rule, nil, status.Error(codes.PermissionDenied, "this identity may not call this method")
-	}
-	if g.waiting && needsStore(method) {
-		return ctx, rule, nil, status.Error(codes.Unavailable, "this host is waiting for its store (see its log or status); try another host or retry later")
-	}
-	if err := g.overheard(method, v); err != nil {
-		return ctx, rule, nil, err
-	}
-	if err := g.placed(ctx, who, rule); err != nil {
-		return ctx, rule, nil, answer(g.log, method, err)
-	}
-	if !g.pressure.serves(class(rule, req), stream, time.Now()) {
-		g.metrics.shed.Inc()
-		return ctx, rule, nil, shed()
-	}
-	if wait := g.limiters.take(method, who.actor, rule); wait > 0 {
-		return ctx, rule, nil, tooOften(rule, wait)
-	}
-	if v != nil && !v.door.start(v.seat) {
-		return ctx, rule, nil, status.Errorf(codes.ResourceExhausted, "the limit of %d concurrent calls for this identity and address is reached", v.door.caps.StreamsPerPeer)
-	}
-	return context.WithValue(ctx, callerKey{}, who), rule, v, nil
-}
-
-// done ends what admit began.
-func (v *visitor) done() {
-	if v != nil {
-		v.door.release(v.seat, 0, 1)
-	}
-}
-
-// needsStore reports whether a method is of a service that a host serves once it has
-// its store.
-func needsStore(method string) bool {
-	for _, service := range []grpc.ServiceDesc{donav1.ControlPlane_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc,
-		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc} {
-		if strings.HasPrefix(method, "/"+service.ServiceName+"/") {
-			return true
-		}
-	}
-	return false
+func (b bothTransports) RegisterService(desc *grpc.ServiceDesc, service any) {
+	b.grpc.RegisterService(desc, service)
+	b.http.register(desc, service)
 }
 
 func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
-	begin := time.Now()
-	defer func() { g.metrics.observe(info.FullMethod, err, time.Since(begin)) }()
-	defer g.recover(info.FullMethod, &err)
 	received := g.parsing.take(req)
-	ctx, rule, v, err := g.admit(ctx, info.FullMethod, false, req)
+	c, err := g.identify(ctx)
 	if err != nil {
-		return nil, err
+		return nil, g.reject(info.FullMethod, err)
 	}
-	defer v.done()
-	if err := received.judge(rule.MaxBytes); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, rule.Deadline())
-	defer cancel()
-	resp, err = handler(ctx, req)
-	return resp, answer(g.log, info.FullMethod, err)
-}
-
-func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
-	begin := time.Now()
-	defer func() { g.metrics.observe(info.FullMethod, err, time.Since(begin)) }()
-	defer g.recover(info.FullMethod, &err)
-	ctx, rule, v, err := g.admit(ss.Context(), info.FullMethod, true, nil)
-	if err != nil {
+	err = g.serve(ctx, c, info.FullMethod, false, req, func(ctx context.Context, maxBytes int) (err error) {
+		if err := received.judge(maxBytes); err != nil {
+			return err
+		}
+		if err := who(ctx).authorize(req); err != nil {
+			return err
+		}
+		resp, err = handler(ctx, req)
 		return err
-	}
-	defer v.done()
-	if v != nil { // the stream ends with the peer's right to go on
-		var cancel context.CancelCauseFunc
-		ctx, cancel = context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer context.AfterFunc(v.gone, func() { cancel(context.Cause(v.gone)) })()
-	}
-	lasts := g.lasts(info.FullMethod)
-	if lasts > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, lasts, longEnough(lasts))
-		defer cancel()
-	}
-	err = handler(srv, &guarded{ss, ctx, rule, g.parsing, g.sendTimeout, lasts > 0})
-	if cause := context.Cause(ctx); err != nil && (v != nil && ended(ctx) || lasts > 0 && errors.Is(cause, errLongEnough)) {
-		err = cause
-	}
-	return answer(g.log, info.FullMethod, err)
+	})
+	return resp, err
 }
 
-// ended reports whether a stream's context ended because its peer may not go on.
-func ended(ctx context.Context) bool { return status.Code(context.Cause(ctx)) == codes.Unauthenticated }
-
-func (g *guard) recover(method string, err *error) {
-	if p := recover(); p != nil {
-		g.metrics.panics.Inc()
-		g.log.Error("a call panicked", "method", method, "panic", p, "stack", string(debug.Stack()))
-		*err = status.Error(codes.Internal, "internal error; see the host log")
+func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	c, err := g.identify(ss.Context())
+	if err != nil {
+		return g.reject(info.FullMethod, err)
 	}
+	return g.serve(ss.Context(), c, info.FullMethod, true, nil, func(ctx context.Context, maxBytes int) error {
+		return handler(srv, &guarded{ss, ctx, c.caller, maxBytes, g.parsing, g.sendTimeout, g.lasts(info.FullMethod) > 0})
+	})
 }
 
 // guarded is a stream whose messages are held to the rule's size, and whose client
 // has to read what it is sent.
 type guarded struct {
 	grpc.ServerStream
-	ctx     context.Context
-	rule    Rule
-	parsing parsing
-	within  time.Duration // longest send
-	bounded bool          // a receive ends with ctx
+	ctx      context.Context
+	caller   *caller
+	maxBytes int
+	parsing  parsing
+	within   time.Duration // longest send
+	bounded  bool          // a receive ends with ctx
 }
 
 // SendMsg ends after a while when the client does not read. The send itself is
@@ -299,5 +233,8 @@ func (s *guarded) receive(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
-	return s.parsing.take(m).judge(s.rule.MaxBytes)
+	if err := s.parsing.take(m).judge(s.maxBytes); err != nil {
+		return err
+	}
+	return s.caller.authorize(m)
 }

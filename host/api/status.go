@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/hex"
+	"slices"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -143,10 +144,11 @@ func (s *ControlPlane) WatchStatus(req *donav1.GetStatusRequest, stream donav1.C
 	}
 }
 
-// ListServices names every service.
+// ListServices lists the services that the caller may see.
 func (s *ControlPlane) ListServices(ctx context.Context, _ *donav1.ListServicesRequest) (reply *donav1.ListServicesReply, err error) {
 	err = s.Store.View(ctx, func(tx store.ReadTx) error {
 		services, err := s.Plane.Services(tx)
+		services = slices.DeleteFunc(services, func(name string) bool { return !who(ctx).sees(name) })
 		reply = &donav1.ListServicesReply{Services: services}
 		return err
 	})

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -51,6 +52,9 @@ type Config struct {
 
 	LogLevel string
 	LogJSON  bool
+
+	RolesFile    string   // maps SPIFFE IDs to roles; empty = none
+	AllowedHosts []string // lower case
 
 	Heartbeat    time.Duration // that endpoints are told
 	RestartGrace time.Duration // longest wait for remembered endpoints after a start
@@ -152,7 +156,7 @@ func Settings() []Setting {
 				return fmt.Errorf("must be loopback or plaintext-over-the-network, got %q", short(v))
 			}},
 		{Key: "http.listen", Flag: "http-listen", Default: "127.0.0.1:7602",
-			Help: "listen address for /metrics, /healthz and /readyz (HTTPS; HTTP with --dev)",
+			Help: "listen address for the HTTP API, /metrics, /healthz and /readyz (HTTPS; HTTP with --dev)",
 			set:  address(func(c *Config) *string { return &c.HTTPListen })},
 		{Key: "http.ops_listen", Flag: "http-ops-listen", Default: "",
 			Help: "additional plain HTTP loopback address for /metrics, /healthz and /readyz",
@@ -325,7 +329,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, append(auditSettings(), controlPlane()...)...)
+	}, slices.Concat(auditSettings(), accessSettings(), controlPlane())...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.

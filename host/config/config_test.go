@@ -295,8 +295,8 @@ func TestAllAtOnce(t *testing.T) {
 	for i := range 30 {
 		fmt.Fprintf(&file, "nope%d: 1\n", i)
 	}
-	_, err := config.Load("", []string{"DONA_NOPE=1", "DONA_LOG_LEVEL=loud"}, map[string]string{"heartbeat": "x"})
-	for _, want := range []string{"DONA_NOPE", "DONA_LOG_LEVEL", "--heartbeat"} {
+	_, err := config.Load("", []string{"DONA_DEV=maybe", "DONA_LOG_LEVEL=loud"}, map[string]string{"heartbeat": "x"})
+	for _, want := range []string{"DONA_DEV", "DONA_LOG_LEVEL", "--heartbeat"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not tell of %s", err, want)
 		}

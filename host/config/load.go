@@ -77,10 +77,6 @@ func (l *loader) setAs(s Setting, written, where, value string) {
 	l.from[s.Key] = where
 }
 
-// elsewhere are variables that begin with DONA_ and belong to other programs or
-// to the plugin boundary.
-var elsewhere = []string{"DONA_HOST", "DONA_IDENTITY", "DONA_BOOTSTRAP", "DONA_TOKEN", "DONA_PLUGIN", "DONA_CONFIG", "DONA_CRASH_POINT"}
-
 func (l *loader) environ(environ []string) {
 	known := map[string]Setting{}
 	for _, s := range Settings() {
@@ -90,8 +86,6 @@ func (l *loader) environ(environ []string) {
 		name, value, _ := strings.Cut(e, "=")
 		if s, ok := known[name]; ok {
 			l.set(s, name, value)
-		} else if strings.HasPrefix(name, "DONA_") && !slices.Contains(elsewhere, name) {
-			l.add(name, "", "is not a setting (allowed: %s)", strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		}
 	}
 }

@@ -60,6 +60,10 @@ type Options struct {
 	Certificate func(*http.Request) (actor string, ok bool)
 	Timeout     time.Duration // of a request; 0 = 10 s
 	Logger      hclog.Logger
+	// Admit, if set, replaces Certificate. It authenticates and limits a request like the
+	// RPC named by method, and runs call. tokenActor is empty unless the request carries
+	// one of Tokens.
+	Admit func(r *http.Request, method, tokenActor string, call func(ctx context.Context, actor string) error) error
 }
 
 // New returns the handlers. They are safe for concurrent use.
@@ -71,10 +75,13 @@ func New(o Options) http.Handler {
 		o.Logger = hclog.NewNullLogger()
 	}
 	s := &server{o}
+	if s.Admit == nil {
+		s.Admit = s.admit
+	}
 	mux := http.NewServeMux()
-	mux.Handle("POST /v1/extractions", s.known(s.extract))
-	mux.Handle("GET /v1/extractions/{id}", s.known(s.extraction))
-	mux.Handle("GET /v1/availability", s.known(s.availability))
+	mux.Handle("POST /v1/extractions", s.known(controlplanev1.PoolAdmin_Extract_FullMethodName, s.extract))
+	mux.Handle("GET /v1/extractions/{id}", s.known(controlplanev1.PoolAdmin_Extract_FullMethodName, s.extraction))
+	mux.Handle("GET /v1/availability", s.known(controlplanev1.PoolAdmin_GetAvailability_FullMethodName, s.availability))
 	return mux
 }
 
@@ -88,20 +95,24 @@ type answer struct {
 }
 
 // known finds out who calls, gives the handler its time, and writes what it says.
-func (s *server) known(handle func(ctx context.Context, actor string, r *http.Request) (answer, error)) http.Handler {
+func (s *server) known(method string, handle func(ctx context.Context, actor string, r *http.Request) (answer, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Credentials are in the answers.
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		actor, err := s.actor(r)
-		if err != nil {
+		var a answer
+		err := s.Admit(r, method, s.tokenActor(r), func(ctx context.Context, actor string) (err error) {
+			ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+			defer cancel()
+			a, err = handle(ctx, actor, r)
+			return err
+		})
+		if errors.Is(err, ErrUnauthenticated) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="dona"`)
-			s.refuse(w, r, err)
-			return
+			if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+				w.Header().Set("Connection", "close") // a new certificate needs a new handshake
+			}
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), s.Timeout)
-		defer cancel()
-		a, err := handle(ctx, actor, r)
 		if err != nil {
 			s.refuse(w, r, err)
 			return
@@ -127,27 +138,45 @@ type failure struct {
 
 func (f *failure) Error() string { return f.text }
 
-var errWho = &failure{http.StatusUnauthorized, "UNAUTHENTICATED", "a valid bearer token or an authorized client certificate is required"}
+// Unwrap classifies a malformed request for the metrics of Options.Admit.
+func (f *failure) Unwrap() error {
+	if f.code == "INVALID_ARGUMENT" {
+		return &refusal.Error{Kind: refusal.Invalid, Text: f.text}
+	}
+	return nil
+}
 
-func (s *server) actor(r *http.Request) (string, error) {
+// ErrUnauthenticated becomes a 401 response.
+var ErrUnauthenticated error = &failure{http.StatusUnauthorized, "UNAUTHENTICATED", "a valid bearer token or an authorized client certificate is required"}
+
+// admit is the default for Options.Admit.
+func (s *server) admit(r *http.Request, _, tokenActor string, call func(context.Context, string) error) error {
 	if s.Certificate != nil {
 		if actor, ok := s.Certificate(r); ok {
-			return actor, nil
+			return call(r.Context(), actor)
 		}
 	}
+	if tokenActor == "" {
+		return ErrUnauthenticated
+	}
+	return call(r.Context(), tokenActor)
+}
+
+// tokenActor names the holder of the request's extraction token, if it has a valid one.
+func (s *server) tokenActor(r *http.Request) string {
 	values := r.Header.Values("Authorization")
 	if len(values) != 1 || s.Tokens == nil {
-		return "", errWho
+		return ""
 	}
 	scheme, token, _ := strings.Cut(values[0], " ")
 	if !strings.EqualFold(scheme, "Bearer") {
-		return "", errWho
+		return ""
 	}
 	name, ok := s.Tokens.Who(strings.TrimLeft(token, " "))
 	if !ok {
-		return "", errWho
+		return ""
 	}
-	return "token:" + name, nil
+	return "token:" + name
 }
 
 func (s *server) extract(ctx context.Context, actor string, r *http.Request) (answer, error) {

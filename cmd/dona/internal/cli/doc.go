@@ -42,6 +42,9 @@ type app struct {
 	json     bool
 	wrote    bool // something went to stdout
 
+	apiTokenFile string
+	caFile       string
+
 	completing bool // a shell asks what may come next: cobra reads its line more than once
 
 	// Found while help was shown, which cannot fail by itself.
@@ -89,7 +92,7 @@ func (a *app) style() render.Style { return render.Style{Color: a.screen.Color()
 func (a *app) root() *cobra.Command {
 	root := group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		a.statusCommand(), a.servicesCommand(), a.rolloutCommand(), a.flagCommand(), a.policyCommand(),
-		a.registerCommand(),
+		a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(),
 		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.proxyCommand(), a.shareCommand(), a.poolCommand(),
 		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
@@ -102,6 +105,8 @@ Exit codes: 0 success, 1 operation failed, 2 invalid command line,
 	f := root.PersistentFlags()
 	f.StringVar(&a.target, "host", "", "host address as host:port, or a comma-separated list to use the first reachable one (default $DONA_HOST, else "+defaultHost+")")
 	f.StringVar(&a.identity, "identity", "", "directory with cert.pem, key.pem and bundle.pem for mTLS (default $DONA_IDENTITY, else plaintext)")
+	f.StringVar(&a.apiTokenFile, "api-token-file", "", "file with an API token for the host's HTTPS listener (default: the token in $DONA_API_TOKEN)")
+	f.StringVar(&a.caFile, "ca-file", "", "CA certificates that verify the host when you use a token (default $DONA_CA_FILE)")
 	f.BoolVar(&a.json, "json", false, "print one JSON object; with --watch, one per line")
 	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "request timeout")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {

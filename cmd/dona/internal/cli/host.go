@@ -40,6 +40,7 @@ type connection struct {
 	secured bool   // with an identity
 	done    func() // ends the use of it
 
+	withToken bool     // authenticated by an API token
 	addresses []string // of the target
 
 	mu        sync.Mutex
@@ -76,12 +77,12 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 		return nil, usage("--timeout must be positive, such as 10s, got %s", a.timeout)
 	}
 	c := &connection{ctx: ctx, target: target, timeout: a.timeout, dialErrs: map[string]error{}}
-	creds, done, err := a.secure()
+	creds, perCall, err := a.authenticate(c)
 	if err != nil {
 		return nil, err
 	}
-	c.done, c.secured = done, creds.Info().SecurityProtocol == "tls"
-	if c.addresses, err = dona.ParseTarget(target); err != nil {
+	c.secured = creds.Info().SecurityProtocol == "tls"
+	if c.addresses, err = dona.ParseTarget(c.target); err != nil {
 		return nil, usage("--host %v", err)
 	}
 	// The default policy goes through the addresses in turn, now and whenever the
@@ -95,6 +96,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 	c.conn, err = grpc.NewClient(all.Scheme()+":///hosts",
 		grpc.WithResolvers(all),
 		grpc.WithTransportCredentials(noting{creds, c}),
+		perCall,
 		grpc.WithContextDialer(c.dial),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -179,10 +181,12 @@ func (c *connection) stranger() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
+	case c.withToken:
+		return c.tokenAdvice()
 	case c.secured && c.handshake != nil:
 		return fmt.Sprintf("TLS handshake with %s failed: the server is not a host in this identity's trust domain, or it rejected the identity (%v)", c.target, c.handshake)
 	case c.secured:
-		return fmt.Sprintf("the host at %s rejected this identity; it may have expired or belong to another trust domain", c.target)
+		return fmt.Sprintf("the host at %s rejected this identity; it may have expired, belong to another trust domain, or have no role in identity.roles_file (see the host log)", c.target)
 	}
 	return fmt.Sprintf("the server at %s is not a Dodona host, or requires mTLS (set --identity or DONA_IDENTITY); check --host or DONA_HOST", c.target)
 }

@@ -87,6 +87,9 @@ func contract() (files []protoreflect.FileDescriptor) {
 
 func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	receiver := string(m.Parent().Name())
+	if receiver == "Access" {
+		receiver = "accessServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}

@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/dodona-project/dodona/internal/secretfile"
+)
+
+// defaultHTTPSHost is where API tokens go; the gRPC listener requires a certificate.
+const defaultHTTPSHost = "127.0.0.1:7602"
+
+var apiTokenForm = regexp.MustCompile(`^donaapi_[0-9a-f]{16}_\w+$`)
+
+// bearer sends an API token with every call.
+type bearer string
+
+func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+}
+
+func (bearer) RequireTransportSecurity() bool { return true }
+
+// apiToken returns the token to use, if any. Flags take precedence over variables, and
+// DONA_API_TOKEN over DONA_IDENTITY.
+func (a *app) apiToken() (bearer, error) {
+	text, from := a.getenv("DONA_API_TOKEN"), "DONA_API_TOKEN"
+	switch {
+	case a.apiTokenFile != "" && a.identity != "":
+		return "", usage("--api-token-file cannot be combined with --identity")
+	case a.apiTokenFile != "":
+		data, err := secretfile.Read(a.apiTokenFile, 1<<10)
+		if err != nil {
+			return "", configuration("--api-token-file: %v", err)
+		}
+		text, from = string(data), "--api-token-file"
+	case text == "" || a.identity != "":
+		return "", nil
+	}
+	text = strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
+	if !apiTokenForm.MatchString(text) {
+		return "", configuration("%s must contain one API token (donaapi_...) in UTF-8; create one with \"dona token create\"", from)
+	}
+	return bearer(text), nil
+}
+
+// authenticate chooses between an API token, an identity and plaintext.
+func (a *app) authenticate(c *connection) (creds credentials.TransportCredentials, perCall grpc.DialOption, err error) {
+	token, err := a.apiToken()
+	if err != nil {
+		return nil, nil, err
+	}
+	if token == "" {
+		creds, c.done, err = a.secure()
+		return creds, grpc.EmptyDialOption{}, err
+	}
+	c.done, c.withToken = func() {}, true
+	c.target = cmp.Or(a.target, a.getenv("DONA_HOST"), defaultHTTPSHost)
+	var roots *x509.CertPool // nil selects the system's
+	if file := cmp.Or(a.caFile, a.getenv("DONA_CA_FILE")); file != "" {
+		pem, err := secretfile.ReadPublic(file, 4<<20)
+		if err != nil {
+			return nil, nil, configuration("CA file: %v", err)
+		}
+		if roots = x509.NewCertPool(); !roots.AppendCertsFromPEM(pem) {
+			return nil, nil, configuration("CA file: %s contains no PEM certificate", file)
+		}
+	}
+	return credentials.NewTLS(&tls.Config{RootCAs: roots, VerifyConnection: rejectWorkload}), grpc.WithPerRPCCredentials(token), nil
+}
+
+// rejectWorkload keeps the token from a workload whose service is named like the host.
+func rejectWorkload(state tls.ConnectionState) error {
+	for _, id := range state.PeerCertificates[0].URIs {
+		if id.Scheme == "spiffe" && strings.HasPrefix(id.Path, "/svc/") {
+			return fmt.Errorf("the server is the workload %s, not a host", id)
+		}
+	}
+	return nil
+}
+
+// tokenAdvice explains a failed connection with an API token. The caller holds c.mu.
+func (c *connection) tokenAdvice() string {
+	if c.handshake != nil {
+		return fmt.Sprintf("TLS handshake with %s failed (%v); an API token requires HTTPS, the host's CA in --ca-file or DONA_CA_FILE, and an address that its certificate lists", c.target, c.handshake)
+	}
+	_, port, _ := net.SplitHostPort(defaultHTTPSHost)
+	return fmt.Sprintf("the server at %s does not accept API tokens; set --host or DONA_HOST to the host's HTTPS listener (http.listen, port %s by default)", c.target, port)
+}

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"context"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/internal/access"
+)
+
+// accessServer serves dona.v1.Access.
+type accessServer struct {
+	donav1.UnimplementedAccessServer
+	tokens *access.Tokens
+}
+
+// CreateApiToken returns the only copy of a new token's secret.
+func (s *accessServer) CreateApiToken(ctx context.Context, req *donav1.CreateApiTokenRequest) (*donav1.CreateApiTokenReply, error) {
+	return s.tokens.Create(ctx, actor(ctx), req)
+}
+
+// ListApiTokens lists the unexpired tokens.
+func (s *accessServer) ListApiTokens(ctx context.Context, _ *donav1.ListApiTokensRequest) (*donav1.ListApiTokensReply, error) {
+	tokens, err := s.tokens.List(ctx)
+	return &donav1.ListApiTokensReply{Tokens: tokens}, err
+}
+
+// RevokeApiToken deletes a token.
+func (s *accessServer) RevokeApiToken(ctx context.Context, req *donav1.RevokeApiTokenRequest) (*donav1.RevokeApiTokenReply, error) {
+	return &donav1.RevokeApiTokenReply{}, s.tokens.Revoke(ctx, actor(ctx), req.Id)
+}
+
+// GetCaller describes the caller.
+func (s *accessServer) GetCaller(ctx context.Context, _ *donav1.GetCallerRequest) (*donav1.Caller, error) {
+	c := who(ctx)
+	reply := &donav1.Caller{Actor: c.actor, Services: c.scope}
+	if own := c.service(); own != "" {
+		reply.Services = []string{own}
+	}
+	for _, role := range c.roles {
+		reply.Roles = append(reply.Roles, string(role))
+	}
+	return reply, nil
+}

@@ -1,0 +1,103 @@
+package api
+
+import (
+	"slices"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/refusal"
+)
+
+// errOutOfScope does not reveal whether the service exists.
+var errOutOfScope = refusal.New(refusal.Denied, "the request does not name one of this deployer's services; dona whoami lists them")
+
+func (c caller) isDeployer() bool { return slices.Contains(c.roles, Deployer) }
+
+// sees reports whether an operator may know of a service.
+func (c caller) sees(service string) bool { return !c.isDeployer() || c.scope.Allows(service) }
+
+// authorize applies the restrictions that depend on the request's content. A deployer
+// is denied any request whose service is unknown here.
+func (c *caller) authorize(req any) error {
+	if c.token && createsOperator(req) {
+		return refusal.New(refusal.Denied, "an API token cannot create operator or host credentials; use an admin certificate")
+	}
+	if !c.isDeployer() {
+		return nil
+	}
+	var service string
+	switch r := req.(type) {
+	case *donav1.ListServicesRequest: // the handler filters the response
+		return nil
+	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
+		return nil
+	case *donav1.SetServicePolicyRequest:
+		if r.Residency != nil || r.ClearResidency || r.AuditPerBatch != nil {
+			return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
+		}
+		service = r.Service
+	case *donav1.SetFlagRequest:
+		service = r.GetRule().GetService()
+	case *donav1.DeleteArtifactRequest:
+		service, _, _ = strings.Cut(r.ArtifactId, ":")
+	case interface{ GetService() string }:
+		service = r.GetService()
+	case interface{ GetReleaseId() string }:
+		service, _, _ = strings.Cut(r.GetReleaseId(), "/")
+	}
+	if !c.scope.Allows(service) {
+		return errOutOfScope
+	}
+	return denySecretReferences(req.(proto.Message))
+}
+
+// denySecretReferences keeps a deployer from pairing one of the host's secrets with a
+// server of its choice in a plugin configuration.
+func denySecretReferences(req proto.Message) error {
+	return protorange.Range(req.ProtoReflect(), func(at protopath.Values) error {
+		if m, ok := at.Index(-1).Value.Interface().(protoreflect.Message); ok {
+			if v, ok := m.Interface().(*structpb.Value); ok && strings.HasPrefix(v.GetStringValue(), "secret:") {
+				return refusal.New(refusal.Denied, "a secret: reference in a plugin configuration requires the admin role")
+			}
+		}
+		return nil
+	})
+}
+
+// createsOperator reports whether a request would let a token's holder keep
+// administrative access after the token expires.
+func createsOperator(req any) bool {
+	switch r := req.(type) {
+	case *donav1.CreateApiTokenRequest:
+		return true
+	case *donav1.CreateTokenRequest:
+		id, err := identity.ParsePath("", r.Path)
+		return err == nil && (id.Kind == identity.Admin || id.Kind == identity.Host)
+	}
+	return false
+}
+
+// forRenewal undoes the role mapping. A caller may renew the ID in its certificate,
+// but must not obtain a certificate for the ID that it is mapped to.
+func (c *caller) forRenewal() (*caller, error) {
+	if !c.mapped {
+		return c, nil
+	}
+	id, err := identity.ParseID(c.actor)
+	if err != nil {
+		return nil, status.Error(codes.PermissionDenied, "this identity comes from another PKI; renew it with its issuer")
+	}
+	own := callerOf(id)
+	own.leaf = c.leaf
+	return own, nil
+}

@@ -1,0 +1,54 @@
+// Package access holds the two sources of roles besides Dodona's own SPIFFE ID
+// paths: API tokens and the mapping of SPIFFE IDs to roles. Package api enforces them.
+package access
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+)
+
+// The operator roles.
+const (
+	Admin    = "admin"
+	Viewer   = "viewer"
+	Deployer = "deployer"
+)
+
+const maxScope = 64
+
+// Scope lists a deployer's services: names, or prefixes that end in "*".
+type Scope []string
+
+// Allows reports whether the scope covers a service. It never covers an invalid
+// name, such as that of the host's own audit chain.
+func (s Scope) Allows(service string) bool {
+	for _, pattern := range s {
+		if prefix, wild := strings.CutSuffix(pattern, "*"); pattern == service || wild && strings.HasPrefix(service, prefix) {
+			return limits.Service(service) == nil
+		}
+	}
+	return false
+}
+
+// check validates the scope of a role.
+func (s Scope) check(role string) error {
+	switch {
+	case role != Deployer && len(s) > 0:
+		return refusal.Field("services", "applies only to the deployer role")
+	case role == Deployer && (len(s) == 0 || len(s) > maxScope):
+		return refusal.Field("services", "must list 1 to %d services for a deployer, got %d", maxScope, len(s))
+	}
+	for i, pattern := range s {
+		name, wild := strings.CutSuffix(pattern, "*")
+		if wild {
+			name += "x"
+		}
+		if limits.Service(name) != nil {
+			return refusal.Field(fmt.Sprintf("services[%d]", i), "must be a service name or a prefix that ends in *, got %s", limits.QuoteOrEmpty(pattern))
+		}
+	}
+	return nil
+}
