@@ -29,7 +29,7 @@ func TestTokenFiles(t *testing.T) {
 		{"none", "# nobody\n\n", 0o400, ""},
 		{"full", many(MaxTokens), 0o600, ""},
 		{"overfull", many(MaxTokens + 1), 0o600, fmt.Sprintf("line %d: exceeds the limit", MaxTokens+1)},
-		{"readable", good, 0o640, "chmod 600"},
+		{"readable", good, 0o644, "chmod 600"},
 		{"plain", "ann:" + annToken, 0o600, "line 1: must be name:sha256-hex"},
 		{"alone", annToken, 0o600, "line 1: must be name:sha256-hex"},
 		{"short", good[:len(good)-1], 0o600, "line 1: must be"},

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"syscall"
+
+	"github.com/dodona-project/dodona/internal/secretfile"
 )
 
 // maxFile is more than any credential; a file above it is another file.
@@ -58,8 +60,8 @@ func (r *Resolver) text(ref Ref) (string, error) {
 	return string(text), err
 }
 
-// ReadPrivate reads a file below a directory, which no link leaves, that nobody
-// but its owner may read, of at most max bytes. The error continues the file's
+// ReadPrivate reads a file below a directory, which no link leaves, with the
+// permissions of a secret, of at most max bytes. The error continues the file's
 // name.
 func ReadPrivate(dir, name string, max int64) ([]byte, error) {
 	return read(dir, name, max, true)
@@ -87,8 +89,10 @@ func read(dir, name string, max int64, private bool) ([]byte, error) {
 		return nil, fmt.Errorf("cannot be inspected: %w", reasonOf(err))
 	case !info.Mode().IsRegular():
 		return nil, errors.New("is not a regular file")
-	case private && info.Mode().Perm()&0o077 != 0:
-		return nil, fmt.Errorf("has mode %04o but must be accessible only to its owner; run chmod 600", info.Mode().Perm())
+	case private:
+		if err := secretfile.Check(f); err != nil {
+			return nil, err
+		}
 	}
 	text, err := io.ReadAll(io.LimitReader(f, max+1))
 	switch {

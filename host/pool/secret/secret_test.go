@@ -118,7 +118,7 @@ func TestResolve(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("acme/one", "u:p:q\r\n", 0o600)
-	write("readable", "u:"+planted, 0o640)
+	write("readable", "u:"+planted, 0o644)
 	write("empty", "", 0o600)
 	write("alone", planted, 0o600)
 	write("two", "u:p\n"+planted+":x\n", 0o600)

@@ -4,7 +4,7 @@
 // any other issuer of SVIDs.
 //
 //	cert.pem    the SVID, then what is between it and the authority
-//	key.pem     its private key, mode 0600
+//	key.pem     its private key (PKCS#8, SEC 1 or PKCS#1), writable only by its owner
 //	bundle.pem  the authorities of the trust domain
 //
 // The files are read again about once a second, and taken together: what does not
@@ -19,9 +19,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,6 +28,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+
+	"github.com/dodona-project/dodona/internal/pemkey"
+	"github.com/dodona-project/dodona/internal/secretfile"
 )
 
 // Names of the files in an identity's directory.
@@ -193,43 +194,22 @@ type files struct {
 
 func (p places) read() (f files, seen [sha256.Size]byte, err error) {
 	f.names = p.names
-	for _, name := range p.names { // who may write to one's directory may replace it
-		if err := private(filepath.Dir(filepath.Join(p.dir, name)), 0o022, "write to", "chmod go-w"); err != nil {
-			return f, seen, err
-		}
-	}
-	if err := private(filepath.Join(p.dir, p.names[1]), 0o077, "use", "chmod 600"); err != nil {
-		return f, seen, err
-	}
 	sum := sha256.New()
 	for i, into := range []*[]byte{&f.cert, &f.key, &f.bundle} {
-		path := filepath.Join(p.dir, p.names[i])
-		info, err := os.Stat(path)
-		if err != nil {
+		path, read := filepath.Join(p.dir, p.names[i]), secretfile.ReadPublic
+		if into == &f.key {
+			read = secretfile.Read
+		}
+		if err := secretfile.CheckParent(path); err != nil {
 			return f, seen, err
 		}
-		if !info.Mode().IsRegular() || info.Size() > maxFile {
-			return f, seen, fmt.Errorf("%s is not a regular file of at most %d bytes", path, maxFile)
-		}
-		if *into, err = os.ReadFile(path); err != nil {
+		if *into, err = read(path, maxFile); err != nil {
 			return f, seen, err
 		}
 		part := sha256.Sum256(*into)
 		sum.Write(part[:])
 	}
 	return f, [sha256.Size]byte(sum.Sum(nil)), nil
-}
-
-// private refuses what others may do something with. Windows has no such modes.
-func private(path string, mask os.FileMode, do, cure string) error {
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	if mode := info.Mode().Perm(); runtime.GOOS != "windows" && mode&mask != 0 {
-		return fmt.Errorf("%s has mode %04o, but only its owner may %s it; run %s %s", path, mode, do, cure, path)
-	}
-	return nil
 }
 
 // identity parses the files and holds them against each other.
@@ -249,12 +229,16 @@ func (f files) identity(now time.Time) (*identity, error) {
 			return nil, fmt.Errorf("%s %w", file.name, err)
 		}
 	}
-	svid, err := x509svid.Parse(f.cert, f.key)
+	svid, err := x509svid.Parse(f.cert, pemkey.ToPKCS8(f.key))
 	if err != nil {
 		return nil, fmt.Errorf("%s and %s are not a valid SVID: %w", f.names[0], f.names[1], plain(err))
 	}
 	if end := svid.Certificates[0].NotAfter; now.After(end) {
-		return nil, fmt.Errorf("%s expired at %s; obtain a new one with dona svid issue and a token, or from its issuer", f.names[0], end.UTC().Format(time.RFC3339))
+		how := "with dona svid issue and a token, or from its issuer"
+		if name, ok := strings.CutPrefix(svid.ID.Path(), "/admin/"); ok {
+			how = "with \"dona-host operator DIR --name " + name + "\" on a host's machine, " + how
+		}
+		return nil, fmt.Errorf("%s expired at %s; obtain a new one %s", f.names[0], end.UTC().Format(time.RFC3339), how)
 	}
 	bundle, err := x509bundle.Parse(svid.ID.TrustDomain(), f.bundle)
 	if err != nil {
@@ -290,6 +274,8 @@ func blocks(data []byte, is func(string) bool, most int, what string) error {
 			return nil
 		case block.Type == "ENCRYPTED PRIVATE KEY" || block.Headers["DEK-Info"] != "":
 			return errors.New("is encrypted; decrypt it with openssl pkey")
+		case block.Type == "EC PARAMETERS" && is("EC PRIVATE KEY"): // written by openssl ecparam -genkey
+			continue
 		case !is(block.Type):
 			return fmt.Errorf("has a block %.40q; only %s blocks are allowed", block.Type, what)
 		}

@@ -92,7 +92,7 @@ func TestBadFiles(t *testing.T) {
 		{"a CA", func(t *testing.T, dir string) {
 			ca.Source("/svc/web", func(c *x509.Certificate) { c.IsCA = true }).Write(t, dir)
 		}, "CA flag"},
-		{"a key that others may read", mode("key.pem", 0o640), "chmod 600"},
+		{"a key that others may read", mode("key.pem", 0o644), "chmod 600"},
 		{"a directory that others may write to", mode(".", 0o770), "chmod go-w"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
