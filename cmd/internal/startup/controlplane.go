@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +16,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/pemkey"
+	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/internal/spiffesocket"
 )
 
 // A ControlPlane is what a file says of the connection to the control plane: whether it is
@@ -26,6 +30,7 @@ type ControlPlane struct {
 	Key           string // of the identity: gatewayTLS or checkerTLS
 	Kind          string // worker or checker
 	cert, key, ca string
+	agent         *spiffesocket.Source // instead of the files; open until the process exits
 }
 
 // Fields reads controlPlane in the file called name.
@@ -47,17 +52,22 @@ func (c *ControlPlane) Fields(name string) func(strict.Value) {
 	return func(v strict.Value) { v.Fields(fields) }
 }
 
-// Check reads the files once. A key that others can read is refused.
+// Check reads the files once. If none are configured, it waits for an SVID from
+// SPIFFE_ENDPOINT_SOCKET.
 func (c *ControlPlane) Check() error {
 	at := "controlPlane." + c.Key
 	if c.Plain {
 		return nil
 	}
-	if c.cert == "" || c.key == "" || c.ca == "" {
-		return errors.New(at + ": cert, key and ca are required in the -config file; for a local control plane without mTLS, set controlPlane.tls.mode to disabled")
+	if socket := os.Getenv(spiffesocket.Env); socket != "" && c.cert+c.key+c.ca == "" {
+		var err error
+		c.agent, err = spiffesocket.Open(socket, spiffesocket.StartupWait, func(id spiffeid.ID) bool {
+			return strings.Contains(id.Path(), "/"+c.Kind+"/")
+		})
+		return err
 	}
-	if info, err := os.Stat(c.key); err == nil && info.Mode().Perm()&0o077 != 0 {
-		return fmt.Errorf("%[1]s.key: %[2]s has mode %04[3]o but must be accessible only to its owner; run chmod 600 %[2]s", at, c.key, info.Mode().Perm())
+	if c.cert == "" || c.key == "" || c.ca == "" {
+		return errors.New(at + ": cert, key and ca are required in the -config file, unless SPIFFE_ENDPOINT_SOCKET is set; for a local control plane without mTLS, set controlPlane.tls.mode to disabled")
 	}
 	s, err := c.GetX509SVID()
 	if err != nil {
@@ -109,6 +119,9 @@ func (c *ControlPlane) Identify(id, instance *string) error {
 
 // id is whom the certificate is of: it has exactly one URI that ends in /<kind>/<id>.
 func (c *ControlPlane) id() (string, error) {
+	if c.agent != nil {
+		return c.idIn(c.agent.ID().String(), []*url.URL{c.agent.ID().URL()})
+	}
 	text, err := os.ReadFile(c.cert)
 	if err != nil {
 		return "", err
@@ -121,23 +134,44 @@ func (c *ControlPlane) id() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", c.cert, err)
 	}
+	return c.idIn(c.cert, leaf.URIs)
+}
+
+func (c *ControlPlane) idIn(source string, uris []*url.URL) (string, error) {
 	var ids []string
-	for _, uri := range leaf.URIs {
+	for _, uri := range uris {
 		parts := strings.Split(strings.TrimPrefix(uri.Path, "/"), "/")
 		if uri.Scheme == "spiffe" && len(parts) == 3 && parts[1] == c.Kind && !slices.Contains(parts, "") {
 			ids = append(ids, parts[2])
 		}
 	}
 	if len(ids) != 1 {
-		return "", fmt.Errorf("%[1]s has %[2]d URIs of the form spiffe://<trust domain>/<environment>/%[3]s/<%[3]s id>; exactly one is required", c.cert, len(ids), c.Kind)
+		return "", fmt.Errorf("%[1]s has %[2]d URIs of the form spiffe://<trust domain>/<environment>/%[3]s/<%[3]s id>; exactly one is required", source, len(ids), c.Kind)
 	}
 	return ids[0], nil
 }
 
 // GetX509SVID implements x509svid.Source.
-func (c *ControlPlane) GetX509SVID() (*x509svid.SVID, error) { return x509svid.Load(c.cert, c.key) }
+func (c *ControlPlane) GetX509SVID() (*x509svid.SVID, error) {
+	if c.agent != nil {
+		return c.agent.GetX509SVID()
+	}
+	const maxPEM = 1 << 20
+	cert, err := secretfile.ReadPublic(c.cert, maxPEM)
+	if err != nil {
+		return nil, err
+	}
+	key, err := secretfile.Read(c.key, maxPEM)
+	if err != nil {
+		return nil, err
+	}
+	return x509svid.Parse(cert, pemkey.ToPKCS8(key))
+}
 
 // GetX509BundleForTrustDomain implements x509bundle.Source.
 func (c *ControlPlane) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509bundle.Bundle, error) {
+	if c.agent != nil {
+		return c.agent.GetX509BundleForTrustDomain(domain)
+	}
 	return x509bundle.Load(domain, c.ca)
 }

@@ -126,7 +126,7 @@ func TestControlPlane(t *testing.T) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
-	if err := os.Chmod(filepath.Join(dir, "w7", "key.pem"), 0o640); err != nil {
+	if err := os.Chmod(filepath.Join(dir, "w7", "key.pem"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := read(identity("w7")); err == nil || !strings.Contains(err.Error(), "chmod 600") {

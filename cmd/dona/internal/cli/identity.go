@@ -1,26 +1,75 @@
 package cli
 
 import (
+	"crypto/tls"
+	"errors"
+	"net"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/internal/spiffesocket"
+	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
-// secure returns how connections to hosts are secured: by the identity that --identity
-// or DONA_IDENTITY names, and without one not at all. done ends its use.
-func (a *app) secure() (creds credentials.TransportCredentials, done func(), err error) {
+// identitySource is an identity from files or from the Workload API.
+type identitySource interface {
+	identity.Source
+	ID() spiffeid.ID
+	Close() error
+}
+
+// openIdentity loads the identity from --identity, DONA_IDENTITY or
+// SPIFFE_ENDPOINT_SOCKET, in that order. source is nil if there is none, and dir is
+// empty unless it comes from files.
+func (a *app) openIdentity(o svidfile.Options) (source identitySource, dir string, err error) {
 	dir, from := a.identity, "--identity"
 	if dir == "" {
 		dir, from = a.getenv("DONA_IDENTITY"), "DONA_IDENTITY"
 	}
-	if dir == "" {
-		return insecure.NewCredentials(), func() {}, nil
+	if dir != "" {
+		if source, err = svidfile.Open(dir, o); err != nil {
+			return nil, "", configuration("%s: %v", from, err)
+		}
+	} else if socket := a.getenv(spiffesocket.Env); socket != "" && !a.plaintextLoopbackHost() {
+		if source, err = spiffesocket.Open(socket, a.timeout, nil); err != nil {
+			return nil, "", configuration("%v", err)
+		}
 	}
-	id, err := svidfile.Open(dir, svidfile.Options{})
+	return source, dir, nil
+}
+
+// plaintextLoopbackHost detects a development host, which must stay usable when
+// SPIFFE_ENDPOINT_SOCKET is exported for other programs. A connection to another machine
+// is never downgraded.
+func (a *app) plaintextLoopbackHost() (plaintext bool) {
+	target, _ := a.hostAddress() // the caller has validated it
+	addresses, _ := dona.ParseTarget(target)
+	for _, address := range addresses {
+		if name, _, _ := net.SplitHostPort(address); name != "localhost" && !net.ParseIP(name).IsLoopback() {
+			return false
+		}
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: handshakeProbeTimeout}, "tcp", address, &tls.Config{NextProtos: []string{"h2"}})
+		if err == nil {
+			_ = conn.Close()
+		}
+		plaintext = plaintext || errors.As(err, new(tls.RecordHeaderError))
+	}
+	return plaintext
+}
+
+// secure returns mTLS credentials, or plaintext ones without an identity. done
+// releases the identity.
+func (a *app) secure() (creds credentials.TransportCredentials, done func(), err error) {
+	id, _, err := a.openIdentity(svidfile.Options{})
 	if err != nil {
-		return nil, nil, configuration("%s: %v", from, err)
+		return nil, nil, err
+	}
+	if id == nil {
+		return insecure.NewCredentials(), func() {}, nil
 	}
 	return credentials.NewTLS(identity.ClientTLS(id)), func() { _ = id.Close() }, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"regexp"
 	"strings"
 	"sync"
 
@@ -11,6 +12,9 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
+
+// nonWorkloadPath matches the SPIFFE ID paths of Dodona's other roles.
+var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|[^/]+/(worker|checker))/[^/]+$`)
 
 // workloadOptions configure the SDK client of a long-running command.
 type workloadOptions struct {
@@ -23,9 +27,9 @@ type workloadOptions struct {
 // context, which a signal cancels, so that the command can drain before close.
 type workload struct {
 	client   *dona.Client
-	log      *slog.Logger     // stderr; JSON with --json
-	identity *svidfile.Source // nil without mTLS
-	service  string           // of the identity; empty unless it is a workload identity
+	log      *slog.Logger   // stderr; JSON with --json
+	identity identitySource // nil without mTLS
+	service  string         // of the identity; empty unless it is a workload identity
 
 	stopRenewal context.CancelFunc
 	renewal     sync.WaitGroup
@@ -46,20 +50,20 @@ func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona
 		w.log = slog.New(slog.NewJSONHandler(a.errOut, nil))
 	}
 	options := []dona.Option{dona.WithLogger(w.log), dona.WithCacheDir(o.cacheDir)}
-	dir, from := a.identity, "--identity"
-	if dir == "" {
-		dir, from = a.getenv("DONA_IDENTITY"), "DONA_IDENTITY"
+	var dir string
+	w.identity, dir, err = a.openIdentity(svidfile.Options{
+		Failed:   func(err error) { w.log.Warn("invalid identity files; keeping the previous identity", "error", err) },
+		Replaced: func() { w.log.Info("identity reloaded") },
+	})
+	if err != nil {
+		return nil, err
 	}
-	if dir != "" {
-		w.identity, err = svidfile.Open(dir, svidfile.Options{
-			Failed:   func(err error) { w.log.Warn("invalid identity files; keeping the previous identity", "error", err) },
-			Replaced: func() { w.log.Info("identity reloaded", "dir", dir) },
-		})
-		if err != nil {
-			return nil, configuration("%s: %v", from, err)
-		}
+	renew := false
+	if w.identity != nil {
 		if service, ok := strings.CutPrefix(w.identity.ID().Path(), "/svc/"); ok {
-			w.service = service
+			w.service, renew = service, dir != ""
+		} else if !nonWorkloadPath.MatchString(w.identity.ID().Path()) {
+			w.service = o.caller // a foreign ID: the host checks this against access.identities
 		}
 		options = append(options, dona.WithIdentity(w.identity))
 	}
@@ -69,7 +73,7 @@ func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona
 		w.close()
 		return nil, usage("%v", err)
 	}
-	if w.service != "" {
+	if renew {
 		w.renewal.Go(func() { agent.RenewFiles(ctx, hosts, dir, w.identity, w.log) })
 	}
 	return w, nil
