@@ -28,7 +28,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -62,8 +61,7 @@ func ClientTLS(source Source) *tls.Config {
 		if err != nil {
 			return err
 		}
-		name, host := strings.CutPrefix(id.Path(), "/host/")
-		if !host || strings.Contains(name, "/") || id.TrustDomain() != mine.ID.TrustDomain() {
+		if !isHost(id) || id.TrustDomain() != mine.ID.TrustDomain() {
 			return fmt.Errorf("peer %s is not a host in trust domain %s", id, mine.ID.TrustDomain())
 		}
 		return nil
@@ -77,13 +75,22 @@ type Request struct {
 	Token   string
 	Service string // the service whose identity it is; or Path; neither: what the token grants
 	Path    string // "<environment>/worker/<id>", "<environment>/checker/<id>", "admin/<name>"
+	CAFile  string // PEM trust bundle that verifies the host over TLS; empty = plaintext
 }
 
 // Bootstrap gets an SVID for one use of a token, at the bootstrap listener of a host.
-// The connection is not secured: it is for the same machine, or for a network that is
-// trusted. The bundle is what the host says it is.
+// With Request.CAFile, the token is sent over TLS, and only to a verified host. Without
+// it the connection is plaintext, which is safe only on loopback.
 func Bootstrap(ctx context.Context, address string, req Request) (*SVID, error) {
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableServiceConfig())
+	return redeem(ctx, address, req, nil)
+}
+
+func redeem(ctx context.Context, address string, req Request, known *x509bundle.Bundle) (*SVID, error) {
+	creds, err := bootstrapCredentials(req.CAFile, known)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig())
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap at %s: %w", address, err)
 	}

@@ -30,6 +30,7 @@ type Config struct {
 	Bootstrap string // host:port of a bootstrap listener: where a token is taken
 	Service   string // whose identity it is; or Path; neither: what the token grants
 	Path      string
+	CAFile    string // PEM trust bundle for TLS to Bootstrap; empty = plaintext
 
 	// Token returns a token when one is needed: at the first start, and when the SVID
 	// has run out because no host could renew it. nil: there has to be an SVID in Dir.
@@ -38,6 +39,11 @@ type Config struct {
 	// Dir keeps the SVID in a folder, for the next start and for other programs; empty:
 	// it is kept nowhere.
 	Dir string
+
+	// Expired, if set, is called after each attempt that cannot succeed without help: the
+	// SVID has expired, and the token is missing or was rejected. Attempts continue, so a
+	// new token or a new SVID in Dir is picked up. It must not call Close.
+	Expired func(error)
 
 	Log *slog.Logger // nil: nowhere
 }
@@ -119,13 +125,13 @@ func (r *Rotating) first(ctx context.Context) error {
 			return nil
 		}
 		if r.config.Token == nil {
-			return fmt.Errorf("no enrolment token and no valid SVID on disk: %w", err)
+			return fmt.Errorf("no bootstrap token and no valid SVID on disk: %w", err)
 		}
 		if !errors.Is(err, os.ErrNotExist) {
 			r.config.Log.Warn("ignoring the SVID on disk", "error", err)
 		}
 	} else if r.config.Token == nil {
-		return errors.New("an enrolment token is required to obtain an SVID")
+		return errors.New("a bootstrap token is required to obtain an SVID")
 	}
 	wait := leastWait
 	var last error // why there is none yet, which a try that was cut short does not know
@@ -138,9 +144,7 @@ func (r *Rotating) first(ctx context.Context) error {
 			return cmp.Or(last, err)
 		}
 		last = err
-		switch status.Code(err) {
-		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:
-		default:
+		if !temporary(err) {
 			return err
 		}
 		r.config.Log.Warn("no SVID yet", "error", err)
@@ -151,6 +155,11 @@ func (r *Rotating) first(ctx context.Context) error {
 		}
 		wait = min(2*wait, 5*time.Second)
 	}
+}
+
+func temporary(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.ResourceExhausted
 }
 
 // meant refuses an SVID on disk that is another one's.
@@ -184,6 +193,7 @@ func (r *Rotating) run(ctx context.Context) {
 			continue
 		}
 		before := r.now.Load()
+		expired := !time.Now().Before(before.Expires())
 		err := r.rotate(ctx)
 		if ctx.Err() != nil {
 			return
@@ -194,6 +204,10 @@ func (r *Rotating) run(ctx context.Context) {
 			continue
 		}
 		r.failed.Store(&err)
+		if expired && !temporary(err) && r.config.Expired != nil {
+			_, cause := r.GetX509SVID()
+			r.config.Expired(cmp.Or(cause, err))
+		}
 		wait = backOff(wait, lifeOf(before))
 		next = time.Now().Round(0).Add(jitter(wait))
 		r.config.Log.Warn("SVID renewal failed", "expires", before.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
@@ -234,17 +248,26 @@ func (r *Rotating) rotate(ctx context.Context) error {
 			r.set(next)
 			return nil
 		}
-		if left > lifeOf(s)/10 {
+		if left > lifeOf(s)/10 && status.Code(err) != codes.Unauthenticated { // else revoked
 			return err
+		}
+	}
+	if r.config.Dir != "" { // an operator may have enrolled it again
+		if saved, err := load(r.config.Dir); err == nil && saved.ID() == s.ID() && saved.Expires().After(s.Expires()) {
+			r.set(saved)
+			return nil
 		}
 	}
 	if r.config.Token == nil {
 		if err == nil {
-			err = errors.New("the SVID has expired; an enrolment token is required to obtain a new one")
+			err = errors.New("the SVID has expired; a bootstrap token is required to obtain a new one")
 		}
 		return err
 	}
-	return errors.Join(err, r.bootstrap(ctx))
+	if failed := r.bootstrap(ctx); failed != nil {
+		return errors.Join(err, failed)
+	}
+	return nil
 }
 
 func (r *Rotating) bootstrap(ctx context.Context) error {
@@ -254,7 +277,11 @@ func (r *Rotating) bootstrap(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	s, err := Bootstrap(ctx, r.config.Bootstrap, Request{Token: token, Service: r.config.Service, Path: r.config.Path})
+	var known *x509bundle.Bundle
+	if previous := r.now.Load(); previous != nil {
+		known = previous.Bundle
+	}
+	s, err := redeem(ctx, r.config.Bootstrap, Request{Token: token, Service: r.config.Service, Path: r.config.Path, CAFile: r.config.CAFile}, known)
 	if err != nil {
 		return err
 	}
