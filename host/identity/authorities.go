@@ -8,12 +8,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
+	"sync"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -44,7 +43,7 @@ type view struct {
 	signer   *CA    // nil: this host has not the active one's key
 	activeID string
 	bundle   []*x509.Certificate // all that SVIDs are verified with
-	pem      []byte              // the same
+	keyIDs   []string            // of the stored CAs
 	mine     map[string]*CA      // whose keys are here, by key id
 }
 
@@ -86,13 +85,25 @@ func (i *Issuer) found(ctx context.Context) error {
 	return nil
 }
 
+// RequireCA fails with store.ErrRefused if st has no CA, so that a host which is meant to
+// join a cluster does not start a second one on the wrong store.
+func RequireCA(ctx context.Context, st store.Store) error {
+	return st.View(ctx, func(tx store.ReadTx) error {
+		record, err := tx.Get(authoritiesKey)
+		if err == nil && !record.Exists() {
+			return fmt.Errorf("%w: this store has no cluster to join; check --store and --redis-cluster", store.ErrRefused)
+		}
+		return err
+	})
+}
+
 // judge refuses a host whose authorities are others than the store's.
 func (i *Issuer) judge(have *statev1.Authorities, v *view) error {
 	if g := i.o.Given; g != nil && !slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == g.KeyID }) {
 		return fmt.Errorf("%w: identity.ca_cert contains CA %s, but this store's hosts use %s; configure the same CA on all hosts", store.ErrRefused, g.KeyID, v.activeID)
 	}
 	if v.signer == nil {
-		return fmt.Errorf("%w: the key of this store's CA %s is missing; copy %s from another host's data directory, or set identity.ca_cert and identity.ca_key; if the key is lost, run dona-host operator --new-authority",
+		return fmt.Errorf("%w: the key of this store's CA %s is missing; copy %s and attestation.key from a backup or another host's data directory (dona-host init --join does this), or set identity.ca_cert and identity.ca_key; if the key is lost, run dona-host operator --new-authority",
 			store.ErrRefused, v.activeID, i.keys.file(v.activeID))
 	}
 	return nil
@@ -100,7 +111,7 @@ func (i *Issuer) judge(have *statev1.Authorities, v *view) error {
 
 // begin makes the first authority of a store, or takes the one that is here.
 func (i *Issuer) begin(ctx context.Context, mine map[string]*CA) (*statev1.Authorities, uint64, error) {
-	ca := i.o.Given
+	ca, reused := i.o.Given, len(mine) > 0
 	switch {
 	case ca != nil:
 	case len(mine) == 1:
@@ -123,8 +134,15 @@ func (i *Issuer) begin(ctx context.Context, mine map[string]*CA) (*statev1.Autho
 		if err != nil || version != 0 {
 			return err // another host was first: judge says what that means
 		}
+		// An existing CA may have signed operator SVIDs that only another store recorded,
+		// as when the store setting is changed after dona-host init.
+		if reused && i.o.OperatorTTL > 0 {
+			if err := i.noteLeaf(tx, ca.KeyID, i.o.Wall().Add(i.o.OperatorTTL)); err != nil {
+				return err
+			}
+		}
 		return i.save(tx, "host:"+i.o.HostID, "create", ca.KeyID, &statev1.Authorities{All: []*statev1.Authority{
-			{KeyId: ca.KeyID, Certificate: ca.Certificate.Raw, State: active, SinceMs: tx.Now().UnixMilli()},
+			ca.record(active, tx.Now()),
 		}})
 	})
 	if err != nil {
@@ -157,7 +175,7 @@ func (i *Issuer) replace(ctx context.Context, have *statev1.Authorities, mine ma
 			return err
 		}
 		now := tx.Now().UnixMilli()
-		next := &statev1.Authorities{All: []*statev1.Authority{{KeyId: ca.KeyID, Certificate: ca.Certificate.Raw, State: active, SinceMs: now}}}
+		next := &statev1.Authorities{All: []*statev1.Authority{ca.record(active, tx.Now())}}
 		for _, a := range have.GetAll() {
 			if a.GetState() == active {
 				a.State, a.SinceMs = old, now
@@ -199,12 +217,12 @@ func (i *Issuer) read(ctx context.Context) (*statev1.Authorities, uint64, error)
 func (i *Issuer) viewOf(have *statev1.Authorities, version uint64, mine map[string]*CA) (*view, error) {
 	v := &view{version: version, mine: mine}
 	for _, a := range have.GetAll() {
-		cert, err := parseAuthority(i.o.TrustDomain, a.GetCertificate())
+		cert, err := trustAnchor(i.o.TrustDomain, a)
 		if err != nil {
 			return nil, fmt.Errorf("%w: the stored CA %s %w", store.ErrRefused, a.GetKeyId(), err)
 		}
-		v.bundle = append(v.bundle, cert)
-		v.pem = append(v.pem, certPEM(cert.Raw)...)
+		v.bundle = appendNew(v.bundle, cert)
+		v.keyIDs = append(v.keyIDs, a.GetKeyId())
 		if a.GetState() == active {
 			v.activeID = a.GetKeyId()
 			v.signer = mine[v.activeID]
@@ -246,8 +264,7 @@ func (i *Issuer) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, cert := range before.bundle {
-		id := keyID(cert)
+	for _, id := range before.keyIDs {
 		if slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == id }) {
 			continue
 		}
@@ -264,8 +281,11 @@ func (i *Issuer) refresh(ctx context.Context) error {
 	return nil
 }
 
-// Run follows what other hosts do to the authorities, until ctx ends.
+// Run follows what other hosts do to the CAs and the revocation list, until ctx ends.
 func (i *Issuer) Run(ctx context.Context) error {
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { i.o.Revocations.follow(ctx, i.o.Store) })
 	for range i.o.Store.Watch(ctx, authoritiesKey) {
 		i.complete()
 		if err := i.refresh(ctx); err != nil && ctx.Err() == nil {
@@ -278,7 +298,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 // complete looks for keys when some are not here.
 func (i *Issuer) complete() {
 	v := i.now.Load()
-	if slices.ContainsFunc(v.bundle, func(c *x509.Certificate) bool { return v.mine[keyID(c)] == nil }) {
+	if slices.ContainsFunc(v.keyIDs, func(id string) bool { return v.mine[id] == nil }) {
 		i.lookForKeys()
 	}
 }
@@ -287,157 +307,4 @@ func (i *Issuer) complete() {
 func (i *Issuer) Keys() []string {
 	i.complete()
 	return slices.Sorted(maps.Keys(i.now.Load().mine))
-}
-
-// Authorities is how the authorities stand. Key ids are empty where there is none.
-type Authorities struct {
-	Active, Prepared, Old string
-	OldUntil              time.Time // when the last SVID of the old one expires
-}
-
-// Status tells how the authorities stand.
-func (i *Issuer) Status(ctx context.Context) (a Authorities, err error) {
-	err = i.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		a, err = i.status(tx)
-		return err
-	})
-	return a, err
-}
-
-func (i *Issuer) status(tx store.ReadTx) (Authorities, error) {
-	var have statev1.Authorities
-	if _, err := store.Load(tx, authoritiesKey, &have); err != nil {
-		return Authorities{}, err
-	}
-	a := Authorities{Active: in(&have, active).GetKeyId(), Prepared: in(&have, prepared).GetKeyId(), Old: in(&have, old).GetKeyId()}
-	if a.Old == "" {
-		return a, nil
-	}
-	var last statev1.LastLeaf
-	if _, err := store.Load(tx, lastLeafKey(a.Old), &last); err != nil {
-		return a, err
-	}
-	a.OldUntil = time.UnixMilli(last.GetExpiresMs())
-	return a, nil
-}
-
-// Prepare makes another authority and puts it into bundles. It signs nothing yet.
-func (i *Issuer) Prepare(ctx context.Context, actor string) (Authorities, error) {
-	if a, err := i.Status(ctx); err != nil {
-		return a, err
-	} else if a.Prepared != "" {
-		return a, alreadyPrepared(a.Prepared)
-	}
-	ca, err := NewCA(i.o.TrustDomain, i.o.Wall())
-	if err != nil {
-		return Authorities{}, err
-	}
-	if err := i.keys.save(ca); err != nil { // first: what is in the store has a key
-		return Authorities{}, err
-	}
-	a, err := i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
-		if p := in(have, prepared); p != nil {
-			return alreadyPrepared(p.GetKeyId())
-		}
-		have.All = append(have.All, &statev1.Authority{KeyId: ca.KeyID, Certificate: ca.Certificate.Raw, State: prepared, SinceMs: tx.Now().UnixMilli()})
-		return i.save(tx, actor, "prepare", ca.KeyID, have)
-	})
-	var refused *refusal.Error
-	if errors.As(err, &refused) && refused.Kind == refusal.Precondition {
-		_ = i.keys.remove(ca.KeyID) // nothing knows it
-	}
-	return a, err
-}
-
-func alreadyPrepared(keyID string) error {
-	return refusal.New(refusal.Precondition, "CA %s is already prepared; activate or drop it", keyID)
-}
-
-// Activate has the prepared authority sign from now on. What the one before has signed
-// stays valid until it expires.
-func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error) {
-	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
-		next, was := in(have, prepared), in(have, active)
-		if next == nil {
-			return refusal.New(refusal.Precondition, "no CA is prepared; prepare one and wait until workloads have renewed their SVIDs")
-		}
-		if o := in(have, old); o != nil {
-			return refusal.New(refusal.Precondition, "the old CA %s is still in the bundle; retire it first", o.GetKeyId())
-		}
-		if i.now.Load().mine[next.GetKeyId()] == nil {
-			return refusal.New(refusal.Precondition, "this host does not have the key of CA %s; activate it on the host that prepared it, or copy the key file from there; if the key is lost, drop this CA and prepare another", next.GetKeyId())
-		}
-		if i.o.Lacks != nil {
-			hosts, err := i.o.Lacks(tx, next.GetKeyId())
-			if err != nil {
-				return err
-			}
-			if len(hosts) > 0 {
-				return refusal.New(refusal.Precondition, "hosts missing the key of CA %s: %s; copy %s into their data directories first",
-					next.GetKeyId(), strings.Join(hosts[:min(len(hosts), 8)], ", "), "ca/"+strings.TrimPrefix(next.GetKeyId(), "sha256:")+".pem")
-			}
-		}
-		now := tx.Now().UnixMilli()
-		next.State, next.SinceMs = active, now
-		was.State, was.SinceMs = old, now
-		return i.save(tx, actor, "activate", next.GetKeyId(), have)
-	})
-}
-
-// Drop takes the prepared authority out of bundles again. It has signed nothing, so
-// nobody misses it.
-func (i *Issuer) Drop(ctx context.Context, actor string) (Authorities, error) {
-	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
-		gone := in(have, prepared)
-		if gone == nil {
-			return refusal.New(refusal.Precondition, "no CA is prepared: nothing to drop")
-		}
-		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
-		return i.save(tx, actor, "drop", gone.GetKeyId(), have)
-	})
-}
-
-// Retire takes the old authority out of bundles, once everything that it signed has
-// expired.
-func (i *Issuer) Retire(ctx context.Context, actor string) (Authorities, error) {
-	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
-		gone := in(have, old)
-		if gone == nil {
-			return refusal.New(refusal.Precondition, "there is no old CA: nothing to retire")
-		}
-		var last statev1.LastLeaf
-		if _, err := store.Load(tx, lastLeafKey(gone.GetKeyId()), &last); err != nil {
-			return err
-		}
-		if until := time.UnixMilli(last.GetExpiresMs()); tx.Now().Before(until) {
-			return refusal.New(refusal.Precondition, "CA %s signed SVIDs that are valid until %s; retire it after that", gone.GetKeyId(), until.UTC().Format(time.RFC3339))
-		}
-		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
-		if err := tx.Delete(lastLeafKey(gone.GetKeyId())); err != nil {
-			return err
-		}
-		return i.save(tx, actor, "retire", gone.GetKeyId(), have)
-	})
-}
-
-// change makes one step, follows it, and tells how the authorities then stand.
-func (i *Issuer) change(ctx context.Context, step func(tx store.Tx, have *statev1.Authorities) error) (Authorities, error) {
-	i.lookForKeys()
-	var a Authorities
-	err := i.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		have := new(statev1.Authorities)
-		if _, err := store.Load(tx, authoritiesKey, have); err != nil {
-			return err
-		}
-		err := step(tx, have)
-		if err != nil {
-			return err
-		}
-		a, err = i.status(tx)
-		return err
-	})
-	if err != nil {
-		return Authorities{}, err
-	}
-	return a, i.refresh(ctx)
 }

@@ -1,7 +1,6 @@
 package identity
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -14,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"net"
 	"net/url"
 	"time"
 
@@ -23,6 +23,8 @@ import (
 const (
 	caLife = 10 * 365 * 24 * time.Hour
 
+	organization = "Dodona" // subject of every SVID
+
 	// backdate is how long before its issue an SVID is valid, for clocks that are
 	// behind.
 	backdate = time.Minute
@@ -30,12 +32,14 @@ const (
 	Margin = time.Minute
 )
 
-// CA is a certificate authority: its certificate, signed by itself, and its key.
+// CA is a certificate authority: a root or intermediate certificate and its key.
 // Immutable.
 type CA struct {
 	Certificate *x509.Certificate
 	KeyID       string // "sha256:" and the hex digest of its public key
 	key         crypto.Signer
+	issuers     *[]*x509.Certificate // of an intermediate; a pointer keeps CA comparable
+	file        string               // in the data directory, if it was loaded from there
 }
 
 // NewCA makes an authority of a trust domain with a P-256 key.
@@ -73,11 +77,11 @@ func newCA(trustDomain string, now time.Time, life time.Duration) (*CA, error) {
 	return caOf(trustDomain, der, key)
 }
 
-// ParseCA reads an authority from PEM: a block CERTIFICATE in certs and a block PRIVATE
-// KEY, EC PRIVATE KEY or RSA PRIVATE KEY in keys, each the only one. The two may be the
-// same text. The error says what does not hold, and nothing of the key.
+// ParseCA reads a CA from PEM. certs holds its certificate, then any issuers; the last
+// certificate is the trust anchor. keys holds one PKCS#8, SEC 1 or PKCS#1 key. The two
+// may be the same text. Errors never include the key.
 func ParseCA(trustDomain string, certs, keys []byte) (*CA, error) {
-	der, err := onlyBlock(certs, "CERTIFICATE")
+	chain, err := parseChain(certs)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +93,12 @@ func ParseCA(trustDomain string, certs, keys []byte) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	return caOf(trustDomain, der.Bytes, key)
+	ca, err := caOf(trustDomain, chain[0].Raw, key)
+	if err != nil {
+		return nil, err
+	}
+	ca.issuers = new(chain[1:])
+	return ca, nil
 }
 
 // onlyBlock finds the one block of these types; blocks of other types are no harm.
@@ -156,14 +165,12 @@ func parseAuthority(trustDomain string, der []byte) (*x509.Certificate, error) {
 	}
 	want := scheme + trustDomain
 	switch {
-	case !cert.BasicConstraintsValid || !cert.IsCA || cert.KeyUsage&x509.KeyUsageCertSign == 0:
+	case !cert.BasicConstraintsValid || !cert.IsCA || cert.KeyUsage != 0 && cert.KeyUsage&x509.KeyUsageCertSign == 0:
 		return nil, errors.New("has a non-CA certificate; CA:TRUE and the keyCertSign key usage are required")
-	case len(cert.URIs) != 1 || cert.URIs[0].String() != want:
-		return nil, fmt.Errorf("has a certificate for another trust domain; its only URI SAN must be %s", want)
+	case len(cert.URIs) > 1 || len(cert.URIs) == 1 && cert.URIs[0].String() != want:
+		return nil, fmt.Errorf("has a certificate for another trust domain; it must have no URI SAN, or only %s", want)
 	case len(cert.SubjectKeyId) == 0:
 		return nil, errors.New("has a certificate without a subject key id")
-	case !bytes.Equal(cert.RawIssuer, cert.RawSubject) || cert.CheckSignatureFrom(cert) != nil:
-		return nil, errors.New("has a certificate that is not self-signed; intermediate CAs are not supported")
 	}
 	if err := checkKey(cert.PublicKey); err != nil {
 		return nil, err
@@ -182,7 +189,7 @@ func (ca *CA) pem() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(certPEM(ca.Certificate.Raw), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), nil
+	return append(certsPEM(ca.chain()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), nil
 }
 
 func certPEM(der []byte) []byte {
@@ -200,13 +207,23 @@ type Leaf struct {
 // authority. It is refused when less than least would be left. What the SVID says
 // comes from id alone.
 func (ca *CA) Sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.Duration) (*Leaf, error) {
+	return ca.sign(id, key, now, ttl, least, leafOptions{})
+}
+
+type leafOptions struct {
+	notBefore  time.Time // limits backdating
+	sans       []string  // DNS names and IP addresses
+	commonName string
+}
+
+func (ca *CA) sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.Duration, o leafOptions) (*Leaf, error) {
 	end := now.Add(ttl).UTC().Truncate(time.Second) // as a certificate has it
-	if last := ca.Certificate.NotAfter.Add(-Margin); end.After(last) {
+	if last := ca.notAfter().Add(-Margin); end.After(last) {
 		end = last
 	}
 	if end.Sub(now) < least {
 		return nil, refusal.New(refusal.Precondition, "the CA expires at %s, so the SVID would be valid for less than %s; rotate the CA with \"dona svid ca prepare\" and \"activate\", or stop the host and run dona-host operator --new-authority",
-			ca.Certificate.NotAfter.UTC().Format(time.RFC3339), least)
+			ca.notAfter().UTC().Format(time.RFC3339), least)
 	}
 	serial, err := newSerial()
 	if err != nil {
@@ -214,7 +231,7 @@ func (ca *CA) Sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.D
 	}
 	leaf := &x509.Certificate{
 		SerialNumber:          serial,
-		Subject:               pkix.Name{Organization: []string{"Dodona"}},
+		Subject:               pkix.Name{Organization: []string{organization}, CommonName: o.commonName},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: id.TrustDomain, Path: "/" + id.Path()}},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              end,
@@ -222,8 +239,20 @@ func (ca *CA) Sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.D
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 	}
-	if id.Kind == Service {
+	if leaf.NotBefore.Before(o.notBefore) {
+		leaf.NotBefore = o.notBefore
+	}
+	// A workload must never pass for a host. Service names have no dot and host SANs need
+	// one, which leaves localhost.
+	if id.Kind == Service && id.Name != "localhost" {
 		leaf.DNSNames = []string{id.Name}
+	}
+	for _, name := range o.sans {
+		if ip := net.ParseIP(name); ip != nil {
+			leaf.IPAddresses = append(leaf.IPAddresses, ip)
+		} else {
+			leaf.DNSNames = append(leaf.DNSNames, name)
+		}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, leaf, ca.Certificate, key, ca.key)
 	if err != nil {

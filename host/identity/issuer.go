@@ -1,8 +1,9 @@
 package identity
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -45,6 +48,16 @@ type Options struct {
 	Wall        func() time.Time // what certificates are judged by; nil = time.Now
 	Registerer  prometheus.Registerer
 
+	OperatorTTL time.Duration // of an admin's SVID; 0 = TTL
+	HostSANs    []string      // DNS names and IP addresses in this host's own SVID
+	Revocations *Revocations  // kept current by the issuer; nil = a private one
+
+	// External is this host's identity and trust bundle, unless it issues its own.
+	External interface {
+		x509svid.Source
+		x509bundle.Source
+	}
+
 	// Lacks lists hosts that have not the key of an authority; nil: there are no others.
 	Lacks func(tx store.ReadTx, keyID string) ([]string, error)
 }
@@ -66,6 +79,9 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
+	if o.Revocations == nil {
+		o.Revocations = NewRevocations(o.DataDir, o.Logger)
+	}
 	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain}}
 	i.issued = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal.",
@@ -75,6 +91,9 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	}
 	if err := i.found(ctx); err != nil {
 		return nil, err // nothing is registered: Open may be called again
+	}
+	if err := o.Revocations.refresh(ctx, o.Store); err != nil {
+		return nil, err
 	}
 	if o.Registerer != nil {
 		if err := o.Registerer.Register(i.issued); err != nil {
@@ -100,7 +119,7 @@ func (i *Issuer) Alarms() []string {
 	if v.signer == nil {
 		return []string{fmt.Sprintf("cannot issue identities: the key of CA %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
 	}
-	if end := v.signer.Certificate.NotAfter; i.o.Wall().After(end.Add(-soonEnds)) {
+	if end := v.signer.notAfter(); i.o.Wall().After(end.Add(-soonEnds)) {
 		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; rotate it with dona svid ca", v.activeID, end.UTC().Format(time.RFC3339))}
 	}
 	return nil
@@ -111,6 +130,8 @@ type Request struct {
 	Service string // its identity; or Path; neither: the one that the token, or the caller, has
 	Path    string
 	CSR     []byte // PKCS#10 in PEM; empty: the host makes the key, when it may
+
+	Current *x509.Certificate // for a renewal, the certificate that the caller presented
 }
 
 // An SVID is what is issued, in PEM.
@@ -144,13 +165,7 @@ func (i *Issuer) WithToken(ctx context.Context, token string, req Request) (*SVI
 	}); err != nil {
 		return nil, err
 	}
-	return i.issue(ctx, store.Hard, "token", id, csr, key, func(tx store.Tx) (which string, err error) {
-		t, _, err := i.granted(tx, token, id.String()) // again: another may have had it
-		if err != nil {
-			return "", err
-		}
-		return " " + t.GetId(), spend(tx, t)
-	})
+	return i.issue(ctx, store.Hard, issuance{id: id, csr: csr, key: key, token: token})
 }
 
 // Renew issues the next SVID to who has one, and to nobody else: the caller's identity
@@ -169,7 +184,7 @@ func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, erro
 	if err != nil {
 		return nil, err
 	}
-	return i.issue(ctx, store.Hard, "renewal", caller, csr, key, nothingSpent)
+	return i.issue(ctx, store.Hard, issuance{id: caller, csr: csr, key: key, current: req.Current})
 }
 
 // Own issues this host's own next SVID, for a request in PEM. d is how its audit entry is
@@ -181,13 +196,11 @@ func (i *Issuer) Own(ctx context.Context, csr []byte, d store.Durability) (*SVID
 	if err := refusal.Check("csr_pem", err); err != nil {
 		return nil, err
 	}
-	return i.issue(ctx, d, "renewal", i.OwnID(), c, nil, nothingSpent)
+	return i.issue(ctx, d, issuance{id: i.OwnID(), csr: c, own: true})
 }
 
 // OwnID is the identity of this host.
 func (i *Issuer) OwnID() ID { return ID{TrustDomain: i.o.TrustDomain, Kind: Host, Name: i.o.HostID} }
-
-func nothingSpent(store.Tx) (string, error) { return "", nil }
 
 // named is the identity that a request names.
 func (i *Issuer) named(service, path string) (ID, error) {
@@ -236,57 +249,124 @@ func (i *Issuer) key(csr []byte) (*CSR, []byte, error) {
 	return &CSR{Key: key.Public(), Asked: "a key of the host"}, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
 
-// errOvertaken ends a transaction whose SVID was signed by an authority that is not the
-// active one any more.
-var errOvertaken = errors.New("identity: the active CA changed")
+// errOvertaken aborts an issuance that was signed with an outdated view of the store.
+var errOvertaken = errors.New("identity: the active CA or the revocation list changed")
 
-// issue signs, and hands out what it has signed only once its audit entry is written as d
-// says. allow says, in its transaction, whether it may be, and which of what it is issued for.
-func (i *Issuer) issue(ctx context.Context, d store.Durability, via string, id ID, csr *CSR, key []byte, allow func(tx store.Tx) (which string, err error)) (*SVID, error) {
+// issuance is one request for an SVID.
+type issuance struct {
+	id      ID
+	csr     *CSR
+	key     []byte            // if the host generated it
+	token   string            // to spend; empty for a renewal
+	current *x509.Certificate // being renewed, if known
+	own     bool              // this host's own SVID
+}
+
+// lifetime never shortens an operator's validity, unless another CA granted it.
+func (i *Issuer) lifetime(req issuance, signer *CA, now time.Time) time.Duration {
+	if req.id.Kind != Admin {
+		return i.o.TTL
+	}
+	ttl := cmp.Or(i.o.OperatorTTL, i.o.TTL)
+	if req.current != nil && bytes.Equal(req.current.AuthorityKeyId, signer.Certificate.SubjectKeyId) {
+		return max(ttl, req.current.NotAfter.Sub(now))
+	}
+	return ttl
+}
+
+// issue signs an SVID and returns it once its audit entry is written with durability d.
+// It also works on a full store, where expiring identities would lock everyone out.
+func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*SVID, error) {
+	ctx = store.WithPriority(ctx, store.Critical)
 	for try := 0; ; try++ {
-		v := i.now.Load()
+		v, now := i.now.Load(), i.o.Wall()
 		if v.signer == nil {
 			return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host does not have the CA key; try another host, and see this host's log"}
 		}
-		leaf, err := v.signer.Sign(id, crypto.PublicKey(csr.Key), i.o.Wall(), i.o.TTL, i.o.MinTTL)
+		options := leafOptions{notBefore: earliestNotBefore(i.o.Revocations.lookup(req.id.String()))}
+		if req.own {
+			options.sans = i.o.HostSANs
+		}
+		leaf, err := v.signer.sign(req.id, req.csr.Key, now, i.lifetime(req, v.signer, now), i.o.MinTTL, options)
+		if err != nil {
+			return nil, err
+		}
+		bundle, err := i.bundleFor(v, leaf)
 		if err != nil {
 			return nil, err
 		}
 		err = i.o.Store.Update(ctx, d, func(tx store.Tx) error {
-			if _, err := tx.GetMany(authoritiesKey, lastLeafKey(v.signer.KeyID)); err != nil { // in one round trip
+			if err := i.confirm(tx, req, v.signer, options.notBefore); err != nil {
 				return err
 			}
-			var have statev1.Authorities
-			if _, err := store.Load(tx, authoritiesKey, &have); err != nil {
-				return err
-			}
-			if in(&have, active).GetKeyId() != v.signer.KeyID {
-				return errOvertaken
-			}
-			which, err := allow(tx)
-			if err != nil {
-				return err
-			}
-			if err := i.noteLeaf(tx, v.signer.KeyID, leaf.NotAfter); err != nil {
-				return err
-			}
-			return i.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "svid.issue", Actor: id.String(), Detail: map[string]string{
-				"spiffe_id": id.String(), "serial": hex.EncodeToString(leaf.Serial.Bytes()),
-				"not_after_ms": strconv.FormatInt(leaf.NotAfter.UnixMilli(), 10), "via": via + which, "asked": csr.Asked,
-			}})
+			return i.commit(tx, req, v.signer, leaf)
 		})
 		if errors.Is(err, errOvertaken) && try < 3 {
-			if err := i.refresh(ctx); err != nil {
-				return nil, fmt.Errorf("reload the CAs: %w", err)
+			if err := errors.Join(i.refresh(ctx), i.o.Revocations.refresh(ctx, i.o.Store)); err != nil {
+				return nil, fmt.Errorf("reload the CAs and revocations: %w", err)
 			}
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		i.issued.WithLabelValues(via).Inc()
-		return &SVID{ID: id, Cert: certPEM(leaf.Raw), Key: key, Bundle: v.pem, Expires: leaf.NotAfter}, nil
+		if req.token != "" {
+			i.issued.WithLabelValues("token").Inc()
+		} else {
+			i.issued.WithLabelValues("renewal").Inc()
+		}
+		return &SVID{ID: req.id, Cert: append(certPEM(leaf.Raw), certsPEM(v.signer.intermediates())...), Key: req.key, Bundle: bundle, Expires: leaf.NotAfter}, nil
 	}
+}
+
+// confirm checks the signer and the revocation list in the store, because this host's
+// copies may lag behind another host's change.
+func (i *Issuer) confirm(tx store.Tx, req issuance, signer *CA, notBefore time.Time) error {
+	id := req.id.String()
+	if _, err := tx.GetMany(authoritiesKey, lastLeafKey(signer.KeyID), revokedPrefix+digest(id), issuedPrefix+digest(id)); err != nil { // in one round trip
+		return err
+	}
+	var have statev1.Authorities
+	if _, err := store.Load(tx, authoritiesKey, &have); err != nil {
+		return err
+	}
+	r, err := loadRevocation(tx, id)
+	switch {
+	case err != nil:
+		return err
+	case !req.own && revokesCertificate(r, req.current): // a host has the CA key anyway
+		return refusal.New(refusal.Denied, "the certificate of %s is revoked", id)
+	case in(&have, active).GetKeyId() != signer.KeyID, earliestNotBefore(r).After(notBefore):
+		return errOvertaken
+	}
+	return nil
+}
+
+// commit spends the token, if there is one, and records the SVID.
+func (i *Issuer) commit(tx store.Tx, req issuance, signer *CA, leaf *Leaf) error {
+	id, via, enrolledBy := req.id.String(), "renewal", ""
+	if req.token != "" {
+		t, _, err := i.granted(tx, req.token, id) // again: another caller may have spent it
+		if err != nil {
+			return err
+		}
+		if err := spend(tx, t); err != nil {
+			return err
+		}
+		via, enrolledBy = "token "+t.GetId(), t.GetCreatedBy()
+	} else if req.current != nil && req.current.Subject.CommonName == recoveryName {
+		via, enrolledBy = recoveryName, "local:recovery"
+	}
+	if err := i.noteLeaf(tx, signer.KeyID, leaf.NotAfter); err != nil {
+		return err
+	}
+	if err := i.recordIssued(tx, id, enrolledBy, leaf.NotAfter); err != nil {
+		return err
+	}
+	return i.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "svid.issue", Actor: id, Detail: map[string]string{
+		"spiffe_id": id, "serial": hex.EncodeToString(leaf.Serial.Bytes()),
+		"not_after_ms": strconv.FormatInt(leaf.NotAfter.UnixMilli(), 10), "via": via, "asked": req.csr.Asked,
+	}})
 }
 
 // noteLeaf remembers when an authority's last SVID expires. It writes ahead, so that a

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/secretfile"
 )
 
 // keyDir is the directory of a host's authorities: each is one file with its
@@ -53,6 +54,7 @@ func (d keyDir) load() (map[string]*CA, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: %s %w; restore it from a backup, or move it elsewhere if it is not needed", store.ErrRefused, name, err)
 		}
+		ca.file = name
 		all[ca.KeyID] = ca
 	}
 	return all, nil
@@ -72,25 +74,26 @@ func (d keyDir) save(ca *CA) error {
 
 // remove takes away an authority that signs no more.
 func (d keyDir) remove(keyID string) error {
-	if err := os.Remove(d.file(keyID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	name := d.file(keyID)
+	if all, err := d.load(); err == nil && all[keyID] != nil {
+		name = all[keyID].file // an operator may have chosen the name
+	}
+	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
 // LoadCA reads an authority that the configuration names, from two files or from one.
-// The key's has to be for its owner only.
 func LoadCA(trustDomain, certFile, keyFile string) (*CA, error) {
-	if err := datadir.CheckFile(keyFile); err != nil {
-		return nil, err
-	}
-	certs, err := os.ReadFile(certFile)
+	const maxFile = 1 << 20
+	certs, err := secretfile.ReadPublic(certFile, maxFile)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := os.ReadFile(keyFile)
+	keys, err := secretfile.Read(keyFile, maxFile)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", store.ErrRefused, err)
 	}
 	ca, err := ParseCA(trustDomain, certs, keys)
 	if err != nil {

@@ -83,9 +83,20 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 		if len(there) >= limits.Tokens {
 			return refusal.New(refusal.Exhausted, "too many tokens: %d, maximum %d; revoke unused tokens", len(there), limits.Tokens)
 		}
+		created := now.UnixMilli()
+		for _, party := range []string{id.String(), actor} {
+			r, err := loadRevocation(tx, party)
+			if err != nil {
+				return err
+			}
+			if inForce(r) {
+				return refusal.New(refusal.Precondition, "%[1]s is revoked; to enroll it again, first run: dona svid reinstate %[1]s", party)
+			}
+			created = max(created, r.GetRevokedMs()+1)
+		}
 		token.Expires = now.Add(ttl).Truncate(time.Millisecond) // as it is kept, and not a moment later
 		if err := store.Save(tx, tokenKey(token.ID), &statev1.Token{
-			Id: token.ID, SpiffeId: id.String(), Hash: hash[:], CreatedMs: now.UnixMilli(), ExpiresMs: token.Expires.UnixMilli(), Uses: uses,
+			Id: token.ID, SpiffeId: id.String(), Hash: hash[:], CreatedMs: created, CreatedBy: actor, ExpiresMs: token.Expires.UnixMilli(), Uses: uses,
 		}); err != nil {
 			return err
 		}
@@ -130,7 +141,7 @@ func (i *Issuer) RevokeToken(ctx context.Context, actor, id string) error {
 	if b, err := hex.DecodeString(id); err != nil || len(b) != 8 || strings.ToLower(id) != id {
 		return refusal.Field("token_id", "must be the 16-digit hex ID shown when the token was created, got %s", limits.QuoteOrEmpty(id))
 	}
-	return i.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
+	return i.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
 		version, err := store.Load(tx, tokenKey(id), &statev1.Token{})
 		if err != nil {
 			return err
@@ -176,6 +187,15 @@ func (i *Issuer) granted(tx store.ReadTx, text, want string) (*statev1.Token, ID
 	whose, err := ParseID(token.GetSpiffeId())
 	if err != nil || whose.TrustDomain != i.o.TrustDomain {
 		return nil, ID{}, errToken // of hosts with another trust domain
+	}
+	for _, party := range []string{token.GetSpiffeId(), token.GetCreatedBy()} {
+		r, err := loadRevocation(tx, party)
+		if err != nil {
+			return nil, ID{}, err
+		}
+		if revokesToken(r, token) {
+			return nil, ID{}, errToken
+		}
 	}
 	return token, whose, nil
 }

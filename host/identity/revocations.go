@@ -1,0 +1,202 @@
+package identity
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	revokedIndex   = "revoked"
+	revokedPrefix  = "identity/revoked/"
+	revocationsKey = "identity/revocations" // rewritten by every change to the list
+
+	// revocationPoll limits the delay when a change notification is lost.
+	revocationPoll = 2 * time.Second
+)
+
+// digest shortens a SPIFFE ID, which can exceed the store's key length.
+func digest(spiffeID string) string {
+	sum := sha256.Sum256([]byte(spiffeID))
+	return hex.EncodeToString(sum[:])
+}
+
+// Revocations is a host's in-memory copy of the revocation list. Its Issuer keeps it
+// current. It is safe for concurrent use.
+type Revocations struct {
+	cacheFile string
+	log       hclog.Logger
+	byDigest  atomic.Pointer[map[string]*statev1.Revocation]
+
+	mu        sync.Mutex // held during a reload
+	loaded    bool
+	version   uint64 // of revocationsKey
+	listeners []func()
+}
+
+// NewRevocations starts from the list cached in dataDir, so that a host which is still
+// waiting for its store enforces it too.
+func NewRevocations(dataDir string, log hclog.Logger) *Revocations {
+	r := &Revocations{cacheFile: filepath.Join(dataDir, "revocations.cache"), log: log}
+	var cached statev1.RevocationList
+	data, err := os.ReadFile(r.cacheFile)
+	if err == nil {
+		err = proto.Unmarshal(data, &cached)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("cannot read the cached revocation list", "file", r.cacheFile, "error", err)
+	}
+	all := map[string]*statev1.Revocation{}
+	for _, entry := range cached.GetAll() {
+		all[digest(entry.GetSpiffeId())] = entry
+	}
+	r.byDigest.Store(&all)
+	return r
+}
+
+// Revoked reports whether leaf, a certificate for spiffeID, is revoked.
+func (r *Revocations) Revoked(spiffeID string, leaf *x509.Certificate) bool {
+	return revokesCertificate(r.lookup(spiffeID), leaf)
+}
+
+// OnChange registers f to be called after each change to the list.
+func (r *Revocations) OnChange(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.listeners = append(r.listeners, f)
+}
+
+func (r *Revocations) lookup(spiffeID string) *statev1.Revocation {
+	if all := *r.byDigest.Load(); len(all) > 0 {
+		return all[digest(spiffeID)]
+	}
+	return nil
+}
+
+// refresh reloads the list if it has changed. On error the previous list stays in force.
+func (r *Revocations) refresh(ctx context.Context, st store.Store) error {
+	notify, err := r.reload(ctx, st)
+	for _, f := range notify {
+		f()
+	}
+	return err
+}
+
+func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func(), err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var head store.Record
+	var all map[string]*statev1.Revocation
+	err = st.View(ctx, func(tx store.ReadTx) (err error) {
+		all = nil
+		if head, err = tx.Get(revocationsKey); err != nil || r.loaded && head.Version == r.version {
+			return err
+		}
+		all, err = loadRevocations(tx)
+		return err
+	})
+	if err != nil || all == nil {
+		return nil, err
+	}
+	r.loaded, r.version = true, head.Version
+	if before := r.byDigest.Swap(&all); len(*before)+len(all) > 0 {
+		r.saveCache(all)
+	}
+	return slices.Clone(r.listeners), nil
+}
+
+func (r *Revocations) saveCache(all map[string]*statev1.Revocation) {
+	data, err := proto.Marshal(&statev1.RevocationList{All: slices.Collect(maps.Values(all))})
+	if err == nil {
+		err = datadir.WriteFile(r.cacheFile, data)
+	}
+	if err != nil {
+		r.log.Warn("cannot cache the revocation list", "file", r.cacheFile, "error", err)
+	}
+}
+
+// follow picks up other hosts' changes until ctx ends.
+func (r *Revocations) follow(ctx context.Context, st store.Store) {
+	changes := st.Watch(ctx, revocationsKey)
+	poll := time.NewTicker(revocationPoll)
+	defer poll.Stop()
+	for open, failing := true, false; open; {
+		err := r.refresh(ctx, st)
+		if err != nil && !failing && ctx.Err() == nil {
+			r.log.Warn("cannot read the revocation list; keeping the previous one", "error", err)
+		}
+		failing = err != nil
+		select {
+		case _, open = <-changes:
+		case <-poll.C:
+		}
+	}
+}
+
+func loadRevocations(tx store.ReadTx) (map[string]*statev1.Revocation, error) {
+	all := map[string]*statev1.Revocation{}
+	return all, scanRecords(tx, revokedIndex, revokedPrefix, 0, 0, func(member string, record store.Record) error {
+		all[member] = parseRevocation(record)
+		return nil
+	})
+}
+
+// loadRevocation returns nil for an ID that was never revoked.
+func loadRevocation(tx store.ReadTx, spiffeID string) (*statev1.Revocation, error) {
+	record, err := tx.Get(revokedPrefix + digest(spiffeID))
+	if err != nil || !record.Exists() {
+		return nil, err
+	}
+	return parseRevocation(record), nil
+}
+
+// parseRevocation fails closed: a corrupt record still revokes its identity.
+func parseRevocation(record store.Record) *statev1.Revocation {
+	entry := new(statev1.Revocation)
+	if proto.Unmarshal(record.Value, entry) != nil {
+		return &statev1.Revocation{Reason: "corrupt revocation record"}
+	}
+	return entry
+}
+
+func inForce(r *statev1.Revocation) bool { return r != nil && !r.GetReinstated() }
+
+// earliestNotBefore separates the SVIDs issued before a reinstatement from later ones.
+// Earlier SVIDs are backdated in full; later ones are never backdated past this point.
+// Placing it halfway tolerates 30 s of clock skew in either direction.
+func earliestNotBefore(r *statev1.Revocation) time.Time {
+	return time.Unix(r.GetCutoffUnix(), 0).Add(-backdate / 2)
+}
+
+// revokesCertificate accepts a nil leaf, for which only the ID is checked.
+func revokesCertificate(r *statev1.Revocation, leaf *x509.Certificate) bool {
+	switch {
+	case !r.GetReinstated() || leaf == nil:
+		return inForce(r)
+	case slices.Contains(leaf.Subject.Organization, organization):
+		return leaf.NotBefore.Before(earliestNotBefore(r))
+	}
+	return leaf.NotBefore.Unix() < r.GetCutoffUnix() // another issuer may not backdate at all
+}
+
+// revokesToken applies the revocation of a token's identity or of its creator.
+func revokesToken(r *statev1.Revocation, token *statev1.Token) bool {
+	return inForce(r) || r != nil && token.GetCreatedMs() <= r.GetRevokedMs()
+}
