@@ -22,10 +22,6 @@ func (h *Host) claim(ctx context.Context) error { return h.newCluster().Claim(ct
 
 func (h *Host) ownDurability() store.Durability { return h.newCluster().StartupDurability() }
 
-const memberGone, memberIndex = 6 * time.Second, "host"
-
-func memberKey(id string) string { return "host/" + id }
-
 // pollAlarms registers the components that track their own alarms.
 func (h *Host) pollAlarms() {
 	h.alarms.Poll("audit", h.ledger.Damaged)

@@ -105,6 +105,7 @@ type Host struct {
 	domain        spiffeid.TrustDomain
 	own           *own // the same, when this host issues it
 	closeIdentity func() error
+	revocations   *identity.Revocations
 	reloads       *prometheus.CounterVec // of its files
 
 	aside []*aside // more that is served, for people on this machine

@@ -6,18 +6,20 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"os"
 	"slices"
 
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spiffesocket"
 )
 
-// openIssuer makes the issuer and the server where tokens are taken, when this host
+// openIssuer makes the issuer, when this host
 // issues identities. With replacedBy another authority takes the present one's place, on
 // behalf of that actor.
 func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
@@ -29,16 +31,10 @@ func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
 		Store: audit.Guard(h.store), Audit: h.ledger, TrustDomain: c.TrustDomain, HostID: h.id, DataDir: c.DataDir,
 		TTL: c.SVIDTTL, MinTTL: c.SVIDMinTTL, ReplacedBy: replacedBy, HostKeys: c.HostKeys, Dev: c.Dev, Logger: h.log.Named("identity"), Registerer: h.metrics,
 	}
-	if c.CACert != "" {
-		given, err := identity.LoadCA(c.TrustDomain, c.CACert, c.CAKey)
-		if err != nil {
-			var file *fs.PathError
-			if errors.As(err, &file) {
-				err = fmt.Errorf("%s: %w", file.Path, file.Err)
-			}
-			return &config.Error{Problems: []config.Problem{{Where: "identity.ca_cert", Text: err.Error()}}}
-		}
-		o.Given = given
+	o.OperatorTTL, o.HostSANs, o.Revocations, o.External = c.OperatorTTL, c.SANs, h.revocations, h.identity
+	var err error
+	if o.Given, err = configuredCA(c); err != nil {
+		return err
 	}
 	if h.shared() {
 		o.Lacks = h.lacks
@@ -48,14 +44,53 @@ func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
 		return fmt.Errorf("identities: %w", err)
 	}
 	h.issuer = issuer
-	h.bootstrap = api.NewBootstrap(h.issuer, h.log.Named("bootstrap"))
+	return nil
+}
+
+// configuredCA loads identity.ca_cert, and returns nil if it is not set.
+func configuredCA(c *config.Config) (*identity.CA, error) {
+	if c.CACert == "" {
+		return nil, nil
+	}
+	ca, err := identity.LoadCA(c.TrustDomain, c.CACert, c.CAKey)
+	if err != nil {
+		var file *fs.PathError
+		if errors.As(err, &file) {
+			err = fmt.Errorf("%s: %w", file.Path, file.Err)
+		}
+		return nil, &config.Error{Problems: []config.Problem{{Where: "identity.ca_cert", Text: err.Error()}}}
+	}
+	return ca, nil
+}
+
+// openWorkloadAPI gets the host's identity from a SPIFFE agent.
+func (h *Host) openWorkloadAPI() error {
+	isHost := func(id spiffeid.ID) bool {
+		parsed, err := identity.ParseID(id.String())
+		return err == nil && parsed.Kind == identity.Host && id.MemberOf(h.domain)
+	}
+	source, err := spiffesocket.Open(os.Getenv(spiffesocket.Env), spiffesocket.StartupWait, isHost)
+	if err != nil {
+		return wrong("identity.workload_api", "failed: %v", err)
+	}
+	if !isHost(source.ID()) {
+		_ = source.Close()
+		return wrong("identity.workload_api", "returned %s, but a host requires spiffe://%s/host/<id>; register that ID for the host", source.ID(), h.domain)
+	}
+	h.identity, h.closeIdentity = source, source.Close
+	h.log.Named("identity").Info("host identity received from the Workload API", "spiffe_id", source.ID().String())
 	return nil
 }
 
 // listenBootstrap opens the listener for tokens.
 func (h *Host) listenBootstrap() (err error) {
-	if h.bootstrap == nil {
+	switch log := h.log.Named("bootstrap"); {
+	case h.issuer == nil:
 		return nil
+	case h.identity == nil:
+		h.bootstrap = api.NewBootstrap(h.issuer, log)
+	default:
+		h.bootstrap = api.NewBootstrapTLS(h.issuer, h.identity, !h.config.BootstrapTLSOnly, log)
 	}
 	if h.bootstrapListener, err = net.Listen("tcp", h.config.BootstrapListen); err != nil {
 		return fmt.Errorf("bootstrap.listen: %w; choose another address with --bootstrap-listen", err)
@@ -74,19 +109,11 @@ func (h *Host) authorities() []string {
 // lacks lists the other hosts that issue identities and have not the key of an
 // authority. Those that went silent are not waited for.
 func (h *Host) lacks(tx store.ReadTx, keyID string) (hosts []string, err error) {
-	since := tx.Now().Add(-memberGone).UnixMilli()
-	entries, err := tx.Scan(memberIndex, uint64(max(since, 0)), store.MaxScore, 0)
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range entries {
-		var m statev1.HostRecord
-		if _, err := store.Load(tx, memberKey(e.Member), &m); err != nil {
-			return nil, err
-		}
-		if m.Id != h.id && len(m.Authorities) > 0 && !slices.Contains(m.Authorities, keyID) {
+	peers, err := h.newCluster().Peers(tx)
+	for _, m := range peers {
+		if len(m.Authorities) > 0 && !slices.Contains(m.Authorities, keyID) {
 			hosts = append(hosts, m.Id)
 		}
 	}
-	return hosts, nil
+	return hosts, err
 }

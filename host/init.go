@@ -17,43 +17,50 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/store"
 )
 
 // An Operator is an identity of the kind admin/<name>, in PEM.
 type Operator struct {
 	ID                string
 	Cert, Key, Bundle []byte
+	Expires           time.Time
 }
 
 // InitActor is on record for what is issued at the machine of a host that does not
 // run: whoever may read its data directory.
 const InitActor = "local:init"
 
-// operatorTTL is how long such an identity is valid: as long as any may be, because
-// nobody renews it until its owner does.
-const operatorTTL = 24 * time.Hour
-
 // An OperatorRequest says who is to be an operator, and what is replaced first.
 type OperatorRequest struct {
 	Name           string // admin/<name>
 	NewAuthority   bool   // the active authority, by that of identity.ca_cert or a new one
 	NewAttestation bool   // the attestation key, by that of audit.key_file or one that the next start makes
+	Join           bool   // the store must already hold a cluster, and the data directory its keys
 }
 
-// IssueOperator opens the store of a host that does not run, makes the authority of
-// its trust domain if it has none, and issues the identity of an operator, which is on
-// record like any other. What is replaced may be lost. A store that is in use is refused
-// with store.ErrRefused.
+// IssueOperator issues an audited operator identity, valid for identity.operator_ttl.
+// If the host is stopped, it opens the store and creates the CA if there is none. If the
+// host is running, it calls it; replacing a key then fails with store.ErrRefused.
 func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, log hclog.Logger) (o *Operator, err error) {
-	lasting := *c
-	lasting.SVIDTTL = operatorTTL
-	h := &Host{config: &lasting, log: log, ledger: audit.New(c.TrustDomain), metrics: prometheus.NewRegistry()}
+	ctx = store.WithPriority(ctx, store.Critical)
+	h := &Host{config: c, log: log, ledger: audit.New(c.TrustDomain), metrics: prometheus.NewRegistry()}
 	if h.store, err = openStore(c, log.Named("store"), func(err error) { log.Error("the store closed after a fatal error", "error", err) }); err != nil {
+		if errors.Is(err, store.ErrRefused) && !req.NewAuthority && !req.NewAttestation {
+			if address := runningAddress(c.DataDir); address != "" {
+				return recoverOperator(ctx, c, address, req.Name)
+			}
+		}
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, h.store.Close()) }()
 	if h.id, err = hostID(c.DataDir); err != nil {
 		return nil, err
+	}
+	if req.Join {
+		if err := identity.RequireCA(ctx, h.store); err != nil {
+			return nil, err
+		}
 	}
 	if err := h.claim(ctx); err != nil {
 		return nil, err
@@ -67,6 +74,11 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	}
 	if h.issuer == nil {
 		return nil, errors.New("this host does not issue identities in dev or plaintext mode")
+	}
+	if req.Join {
+		if err := h.openSigner(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if req.NewAttestation {
 		if err := h.forgetSigner(ctx, InitActor); err != nil {
@@ -93,5 +105,5 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	if err != nil {
 		return nil, err
 	}
-	return &Operator{ID: issued.ID.String(), Cert: issued.Cert, Key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), Bundle: issued.Bundle}, nil
+	return &Operator{ID: issued.ID.String(), Cert: issued.Cert, Key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), Bundle: issued.Bundle, Expires: issued.Expires}, nil
 }

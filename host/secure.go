@@ -16,14 +16,18 @@ import (
 // secured reports whether callers have to have identities.
 func (h *Host) secured() bool { return !h.config.Dev && !h.config.Plaintext }
 
-// openIdentity reads this host's own SVID, when it lies in files.
+// openIdentity reads this host's own SVID, unless it issues it itself.
 func (h *Host) openIdentity() error {
+	h.revocations = identity.NewRevocations(h.config.DataDir, h.log.Named("identity"))
 	if !h.secured() {
 		return nil
 	}
 	var err error
 	if h.domain, err = spiffeid.TrustDomainFromString(h.config.TrustDomain); err != nil {
 		return wrong("trust_domain", "cannot use %q: %v", h.config.TrustDomain, err)
+	}
+	if h.config.WorkloadAPI {
+		return h.openWorkloadAPI()
 	}
 	dir, names, key := h.config.IdentityDir, h.config.ControlPlane, "identity.dir"
 	if names.TLSCert != "" {
@@ -70,7 +74,7 @@ func wrong(key, format string, args ...any) error {
 func (h *Host) edge() api.Options {
 	return api.Options{
 		Dev: h.config.Dev, Plaintext: h.config.Plaintext && !h.config.Dev, Identity: h.identity, TrustDomain: h.domain, Environment: h.config.Environment,
-		Caps: api.Caps(h.config.Caps), Bounds: h.bounds(), Memory: memory, Health: h.health, Logger: h.log.Named("api"), HostAdmin: h.admin(),
+		Revocations: h.revocations, Caps: api.Caps(h.config.Caps), Bounds: h.bounds(), Memory: memory, Health: h.health, Logger: h.log.Named("api"), HostAdmin: h.admin(),
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/hashicorp/go-hclog"
@@ -31,14 +31,13 @@ const (
 
 const defaultOperator = "operator"
 
-// prepare runs dona-host init and dona-host operator: both work on the directory of a
-// host that does not run.
+// prepare runs dona-host init and dona-host operator: both work on a host's directory.
 func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet(verb, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	domain := ""
+	var settings initSettings
 	if verb == "init" {
-		flags.StringVar(&domain, "trust-domain", config.Defaults().TrustDomain, "")
+		settings.register(flags)
 	}
 	var req host.OperatorRequest
 	if verb == "operator" {
@@ -67,7 +66,7 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 		if wrong := limits.Name(*name); wrong != nil {
 			err = fmt.Errorf("--name %w", wrong)
 		} else if verb == "init" {
-			err = checkDomain(domain)
+			err = settings.check()
 		}
 	}
 	if err != nil {
@@ -76,7 +75,7 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 	}
 	if dir, err = filepath.Abs(dir); err == nil {
 		if verb == "init" {
-			err = initialise(dir, domain, *name, stdout, stderr)
+			err = initialise(dir, &settings, *name, stdout, stderr)
 		} else {
 			err = operator(dir, req, stdout, stderr)
 		}
@@ -95,16 +94,6 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 	return exitFailed
 }
 
-// checkDomain refuses a trust domain that the configuration would, before anything is made.
-func checkDomain(domain string) error {
-	_, err := config.Load("", nil, map[string]string{"trust-domain": domain})
-	var wrong *config.Error
-	if errors.As(err, &wrong) && len(wrong.Problems) > 0 {
-		return fmt.Errorf("--trust-domain %s", wrong.Problems[0].Text)
-	}
-	return err
-}
-
 // quoted is a path as a shell takes it.
 func quoted(path string) string {
 	for _, c := range path {
@@ -117,9 +106,8 @@ func quoted(path string) string {
 
 func prepareUsage(verb string, w io.Writer) {
 	if verb == "operator" {
-		_, _ = fmt.Fprintf(w, `dona-host operator DIR issues a new operator identity, valid for 24 hours, for the host
-in DIR. The host must be stopped. While it is running, ask another operator for a token
-instead: dona svid token create --path admin/NAME.
+		_, _ = fmt.Fprintf(w, `dona-host operator DIR issues a new operator identity for the host in DIR, valid for
+identity.operator_ttl. The host may be running, unless you replace a key.
 
   --name NAME       operator name (%s)
   --new-authority   first replace a lost or expired CA with the one in identity.ca_cert, or
@@ -135,11 +123,17 @@ It creates the trust domain's CA, an operator identity and %s.
 
   --trust-domain NAME   SPIFFE trust domain (%s)
   --name NAME           operator name (%s)
-`, configFile, config.Defaults().TrustDomain, defaultOperator)
+  --san NAME            DNS name or IP address for the host's certificate; repeatable.
+                        127.0.0.1 and ::1 are always included
+  --join KEYS           join the cluster in --store instead of creating one. KEYS is a
+                        directory with its ca/ and attestation.key
+
+These flags of dona-host are saved in the configuration:
+%s`, configFile, config.Defaults().TrustDomain, defaultOperator, initFlagHelp())
 }
 
 // initialise makes all of a secured setup, or nothing.
-func initialise(dir, domain, name string, stdout, stderr io.Writer) (err error) {
+func initialise(dir string, settings *initSettings, name string, stdout, stderr io.Writer) (err error) {
 	_, err = os.Lstat(dir)
 	fresh := errors.Is(err, fs.ErrNotExist)
 	if err := datadir.Prepare(dir); err != nil {
@@ -153,7 +147,10 @@ func initialise(dir, domain, name string, stdout, stderr io.Writer) (err error) 
 		return fmt.Errorf("%w: %s is not empty (contains %s); specify an empty or new directory", store.ErrRefused, dir, there[0].Name())
 	}
 	defer func() {
-		if err != nil { // nothing of it was there before
+		keys, _ := os.ReadDir(filepath.Join(dir, dataFolder, "ca"))
+		if err != nil && settings.config.Store != "embedded" && settings.join == "" && len(keys) > 0 {
+			err = fmt.Errorf("%w; the store may already use the new CA, so its key was kept; finish with: dona-host operator %s", err, quoted(dir))
+		} else if err != nil { // nothing of it was there before
 			for _, made := range []string{configFile, dataFolder, adminFolder} {
 				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, made)))
 			}
@@ -162,31 +159,22 @@ func initialise(dir, domain, name string, stdout, stderr io.Writer) (err error) 
 			}
 		}
 	}()
-	data, err := json.Marshal(filepath.Join(dir, dataFolder)) // a string of JSON is one of YAML
-	if err != nil {
+	if err := datadir.WriteFile(filepath.Join(dir, configFile), settings.yaml(filepath.Join(dir, dataFolder))); err != nil {
 		return err
 	}
-	text := fmt.Sprintf(`# Written by dona-host init. docs/configuration.md lists all settings.
-trust_domain: %s
-data_dir: %s
-
-# Use non-loopback addresses to accept connections from other machines.
-grpc:
-  listen: %s
-http:
-  listen: %s
-`, domain, data, config.Defaults().GRPCListen, config.Defaults().HTTPListen)
-	if err := datadir.WriteFile(filepath.Join(dir, configFile), []byte(text)); err != nil {
-		return err
+	if settings.join != "" {
+		if err := settings.copyKeys(filepath.Join(dir, dataFolder)); err != nil {
+			return err
+		}
 	}
-	o, err := issue(dir, host.OperatorRequest{Name: name}, stderr)
+	o, err := issue(dir, host.OperatorRequest{Name: name, Join: settings.join != ""}, stderr)
 	if err != nil {
 		return err
 	}
 	_, _ = fmt.Fprintf(stdout, `created %[1]s, with
   %[2]s: the configuration
   %[3]s: the host's state; its ca directory contains the CA key, so keep it private
-  %[4]s/%[5]s: the identity %[6]s, valid for 24 hours
+  %[4]s/%[5]s: the identity %[6]s, valid until %[10]s
 
 Now start the host:
   dona-host --config %[7]s
@@ -196,10 +184,10 @@ In another terminal, connect as the operator:
   dona services
   dona svid token create --service checkout     (creates a bootstrap token for a workload)
 
-Renew the identity with dona svid renew; each renewal is valid for identity.ttl (default
-one hour). If it expires, stop the host and run dona-host operator %[9]s --name %[5]s.
+Renew the identity with dona svid renew. If it expires, run this on the host's machine:
+  dona-host operator %[9]s --name %[5]s
 `, dir, configFile, dataFolder, adminFolder, name, o.ID,
-		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir))
+		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir), o.Expires.UTC().Format(time.RFC3339))
 	return nil
 }
 
@@ -212,7 +200,7 @@ func operator(dir string, req host.OperatorRequest, stdout, stderr io.Writer) er
 	if req.NewAuthority {
 		_, _ = fmt.Fprintln(stdout, "replaced the CA; issue a new SVID to every host, operator and workload, and copy the new CA key to all hosts that share the store")
 	}
-	_, _ = fmt.Fprintf(stdout, "%s contains the identity %s, valid for 24 hours\n", filepath.Join(dir, adminFolder, req.Name), o.ID)
+	_, _ = fmt.Fprintf(stdout, "%s contains the identity %s, valid until %s\n", filepath.Join(dir, adminFolder, req.Name), o.ID, o.Expires.UTC().Format(time.RFC3339))
 	return nil
 }
 

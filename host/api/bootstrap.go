@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -32,8 +34,13 @@ var (
 // NewBootstrap returns the server where a workload without an identity gets its first
 // one for a token. It serves dona.v1.Identity and nothing else, without TLS.
 func NewBootstrap(issuer *identity.Issuer, log hclog.Logger) *grpc.Server {
+	return newBootstrap(issuer, insecure.NewCredentials(), log)
+}
+
+func newBootstrap(issuer *identity.Issuer, creds credentials.TransportCredentials, log hclog.Logger) *grpc.Server {
 	b := &bootstrap{issuer: issuer, log: log, limiters: newLimiters()}
 	server := grpc.NewServer(
+		grpc.Creds(creds),
 		grpc.ChainUnaryInterceptor(b.unary),
 		grpc.MaxConcurrentStreams(32),
 		grpc.MaxRecvMsgSize(bootstrapMessage),

@@ -57,6 +57,12 @@ func (s *HostAdmin) RolloverCA(ctx context.Context, req *donav1.RolloverCAReques
 	if !known {
 		return nil, refusal.Field("step", "must be STEP_PREPARE, STEP_ACTIVATE, STEP_RETIRE or STEP_DROP, got %d", int32(req.Step))
 	}
+	switch {
+	case req.Existing && req.Step == donav1.RolloverCARequest_STEP_PREPARE:
+		step = (*identity.Issuer).PrepareExisting
+	case req.Force && req.Step == donav1.RolloverCARequest_STEP_RETIRE:
+		step = (*identity.Issuer).ForceRetire
+	}
 	issuer, err := s.issuer()
 	if err != nil {
 		return nil, err
@@ -95,7 +101,7 @@ func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) 
 	if err != nil {
 		return nil, err
 	}
-	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem})
+	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem, Current: who(ctx).leaf})
 	if err != nil {
 		return nil, err
 	}

@@ -66,6 +66,11 @@ type Config struct {
 	CACert, CAKey   string // files of the authority; empty = one of the data directory
 	BootstrapPublic bool   // the bootstrap listener may be on another address than loopback
 
+	BootstrapTLSOnly bool          // the bootstrap listener rejects plaintext
+	OperatorTTL      time.Duration // of admin SVIDs
+	SANs             []string      // DNS names and IP addresses of the host's own certificate
+	WorkloadAPI      bool          // the host's identity comes from SPIFFE_ENDPOINT_SOCKET
+
 	CheckInterval time.Duration // between two checks of an endpoint that is well
 	CheckTimeout  time.Duration // of one check
 
@@ -111,7 +116,8 @@ type Setting struct {
 	Help    string
 	Bool    bool
 
-	set func(c *Config, value string) error
+	list bool // the file may give a sequence, which set receives comma-separated
+	set  func(c *Config, value string) error
 }
 
 // Env is the setting's environment variable.
@@ -146,14 +152,14 @@ func Settings() []Setting {
 			Help: "listen address for exchanging bootstrap tokens for SVIDs; with --dev, disabled unless set",
 			set:  address(func(c *Config) *string { return &c.BootstrapListen })},
 		{Key: "bootstrap.reach", Flag: "bootstrap-reach", Default: "loopback",
-			Help: "loopback or plaintext-over-the-network (insecure: tokens can be intercepted)",
+			Help: "loopback (TLS or plaintext), tls (any address, TLS only) or plaintext-over-the-network (insecure: tokens can be intercepted)",
 			set: func(c *Config, v string) error {
 				switch v {
-				case "loopback", "plaintext-over-the-network":
-					c.BootstrapPublic = v != "loopback"
+				case "loopback", "tls", "plaintext-over-the-network":
+					c.BootstrapPublic, c.BootstrapTLSOnly = v != "loopback", v == "tls"
 					return nil
 				}
-				return fmt.Errorf("must be loopback or plaintext-over-the-network, got %q", short(v))
+				return fmt.Errorf("must be loopback, tls or plaintext-over-the-network, got %q", short(v))
 			}},
 		{Key: "http.listen", Flag: "http-listen", Default: "127.0.0.1:7602",
 			Help: "listen address for the HTTP API, /metrics, /healthz and /readyz (HTTPS; HTTP with --dev)",
@@ -303,7 +309,7 @@ func Settings() []Setting {
 			Help: "file (mode 0600) with a name:sha256 line per bearer token for HTTP extraction; reloaded on change",
 			set:  text(func(c *Config) *string { return &c.PoolTokens })},
 		{Key: "identity.ttl", Flag: "identity-ttl", Default: "1h",
-			Help: "SVID lifetime",
+			Help: "SVID lifetime, except for admins",
 			set:  duration(func(c *Config) *time.Duration { return &c.SVIDTTL }, time.Second, 24*time.Hour)},
 		{Key: "identity.minTTL", Flag: "identity-min-ttl", Default: "5m",
 			Help: "minimum SVID lifetime; issuance fails if the CA expires sooner",
@@ -312,7 +318,7 @@ func Settings() []Setting {
 			Help: "generate a private key for a workload that sends no CSR; the key is sent over the network",
 			set:  boolean(func(c *Config) *bool { return &c.HostKeys })},
 		{Key: "identity.ca_cert", Flag: "identity-ca-cert", Default: "",
-			Help: "PEM CA certificate; if unset, a CA is generated in the data directory",
+			Help: "PEM CA certificate, followed by its issuers if it is an intermediate; if unset, a CA is generated in the data directory",
 			set:  text(func(c *Config) *string { return &c.CACert })},
 		{Key: "identity.ca_key", Flag: "identity-ca-key", Default: "",
 			Help: "file (mode 0600) containing the PEM CA key",
@@ -329,7 +335,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, slices.Concat(auditSettings(), accessSettings(), controlPlane())...)
+	}, slices.Concat(auditSettings(), accessSettings(), identitySettings(), controlPlane())...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.
@@ -407,30 +413,6 @@ func (c *Config) checkStore(where func(key string) string) (problems []Problem) 
 		if strings.HasPrefix(s.Key, "store.redis.") && where(s.Key) != "default" {
 			problems = append(problems, Problem{Where: where(s.Key), Key: s.Key, Text: "is set, but store is embedded; set store to a Redis URL"})
 		}
-	}
-	return problems
-}
-
-// checkIdentities judges the settings of what is issued and where.
-func (c *Config) checkIdentities(where func(key string) string) (problems []Problem) {
-	add := func(key, format string, args ...any) {
-		problems = append(problems, Problem{Where: where(key), Key: key, Text: fmt.Sprintf(format, args...)})
-	}
-	if c.Identities {
-		if !c.BootstrapPublic && !loopback(c.BootstrapListen) {
-			add("bootstrap.listen", "must be a loopback address such as 127.0.0.1:7601 because it is plaintext, got %q; override with bootstrap.reach", short(c.BootstrapListen))
-		}
-		for key, other := range map[string]string{"grpc.listen": c.GRPCListen, "http.listen": c.HTTPListen} {
-			if c.BootstrapListen == other && !strings.HasSuffix(other, ":0") {
-				add("bootstrap.listen", "%q is also used by %s; choose a different port", short(c.BootstrapListen), key)
-			}
-		}
-	}
-	if c.SVIDTTL < c.SVIDMinTTL {
-		add("identity.ttl", "must be at least identity.minTTL (%[2]s), got %[1]s", c.SVIDTTL, c.SVIDMinTTL)
-	}
-	if (c.CACert == "") != (c.CAKey == "") {
-		add("identity.ca_cert", "must be set together with identity.ca_key")
 	}
 	return problems
 }

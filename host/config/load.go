@@ -147,6 +147,9 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 			continue
 		}
 		if s, ok := settings[key]; ok {
+			if s.list {
+				value = joinSequence(value)
+			}
 			if value.Kind == yaml.MappingNode && prefix == "" && len(under(settings, key+".")) > 0 {
 				l.mapping(value, key+".", settings, depth+1)
 				continue

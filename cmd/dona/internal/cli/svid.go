@@ -26,8 +26,8 @@ const defaultBootstrap = "127.0.0.1:7601"
 
 func (a *app) svidCommand() *cobra.Command {
 	return group("svid", "Manage identities: bootstrap tokens, SVIDs, the CA and the Workload API",
-		group("token", "Create and revoke bootstrap tokens", a.tokenCreateCommand(), a.tokenRevokeCommand()),
-		a.svidIssueCommand(), a.svidRenewCommand(), a.svidAgentCommand(),
+		group("token", "Create, list and revoke bootstrap tokens", a.tokenCreateCommand(), a.bootstrapTokenListCommand(), a.tokenRevokeCommand()),
+		a.svidIssueCommand(), a.svidRenewCommand(), a.svidAgentCommand(), a.svidListCommand(), a.svidRevokeCommand(), a.svidReinstateCommand(),
 		group("ca", "Inspect and rotate the certificate authority (CA)", a.caStatusCommand(),
 			a.caStepCommand(donav1.RolloverCARequest_STEP_PREPARE, "prepare", "Create a new CA and add it to the trust bundle",
 				`Create a new CA and add it to the trust bundle without activating it. Workloads receive
@@ -114,7 +114,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 func (a *app) tokenRevokeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
-		Short: "Revoke a token; SVIDs already issued with it are not affected",
+		Short: "Revoke a token; to block an identity that has enrolled, use dona svid revoke",
 		Args:  positional("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -129,7 +129,7 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 }
 
 // tokenFlags say where a token comes from and where it is taken.
-type tokenFlags struct{ text, file, bootstrap string }
+type tokenFlags struct{ text, file, bootstrap, caFile string }
 
 func (f *tokenFlags) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
@@ -147,6 +147,7 @@ func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error)
 		}
 		return nil, "", usage("--bootstrap %v", err)
 	}
+	f.caFile = cmp.Or(a.caFile, a.getenv("DONA_CA_FILE"))
 	text := cmp.Or(f.text, a.getenv("DONA_TOKEN"))
 	switch {
 	case f.file != "" && f.text != "":
@@ -178,6 +179,7 @@ func (a *app) svidIssueCommand() *cobra.Command {
 		Short: "Exchange a bootstrap token for an SVID",
 		Long: `Exchange one use of a bootstrap token for an SVID. The private key is generated locally and
 never sent. cert.pem, key.pem and bundle.pem are written with owner-only permissions.
+With --ca-file the token is sent over TLS; always use it for a host on another machine.
 
   dona svid issue --token "$TOKEN" --out ./checkout-identity`,
 		Args: positional(),
@@ -201,7 +203,7 @@ never sent. cert.pem, key.pem and bundle.pem are written with owner-only permiss
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 			defer cancel()
-			s, err := identity.Bootstrap(ctx, bootstrap, identity.Request{Token: text, Service: who.service, Path: who.path})
+			s, err := identity.Bootstrap(ctx, bootstrap, identity.Request{Token: text, Service: who.service, Path: who.path, CAFile: from.caFile})
 			if err != nil {
 				return noSVID(bootstrap, err)
 			}
@@ -273,8 +275,10 @@ func noSVID(issuer string, err error) error {
 	}
 	st := answered.GRPCStatus()
 	switch {
+	case st.Code() == codes.Unavailable && strings.Contains(st.Message(), "authentication handshake failed"):
+		return failed("AWAY", "cannot get an SVID: TLS handshake with %s failed; check that the trust bundle is this cluster's (%s)", issuer, st.Message())
 	case st.Code() == codes.Unavailable:
-		return failed("AWAY", "cannot get an SVID: no issuer at %s; check --bootstrap or DONA_BOOTSTRAP when using a token, or --host when renewing (%s)", issuer, st.Message())
+		return failed("AWAY", "cannot get an SVID: no issuer at %s; check --bootstrap or DONA_BOOTSTRAP when using a token (a TLS-only listener also needs --ca-file), or --host when renewing (%s)", issuer, st.Message())
 	case st.Code() == codes.DeadlineExceeded:
 		return failed("DEADLINE_EXCEEDED", "cannot get an SVID: request to %s timed out", issuer)
 	case st.Code() == codes.InvalidArgument:
@@ -297,7 +301,10 @@ The Unix socket is accessible only to the current user and works with any SPIFFE
   export SPIFFE_ENDPOINT_SOCKET=unix:///run/user/1000/dona/agent.sock
 
 Renewals use the hosts in --host. With --out, the SVID is also saved to a directory
-and reused after a restart.`,
+and reused after a restart.
+
+If the SVID expires during an outage, the agent enrolls again with its token. If it has no
+token, or the host rejects it, the agent exits with code 1.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := who.check(); err != nil {
@@ -318,7 +325,7 @@ and reused after a restart.`,
 				return usage("no token specified; set --token, --token-file or DONA_TOKEN (create one with \"dona svid token create\")")
 			}
 			return a.serveSVID(cmd.Context(), socket, identity.Config{
-				Hosts: hosts, Bootstrap: bootstrap, Service: who.service, Path: who.path, Token: token, Dir: out,
+				Hosts: hosts, Bootstrap: bootstrap, Service: who.service, Path: who.path, Token: token, Dir: out, CAFile: from.caFile,
 				Log: slog.New(slog.NewTextHandler(a.errOut, nil)),
 			})
 		},
@@ -338,6 +345,9 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 	defer func() { _ = listener.Close() }()
 	first, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
+	serving, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	config.Expired = stop
 	svid, err := identity.NewRotating(first, config)
 	if err != nil {
 		return noSVID(config.Bootstrap, err)
@@ -347,8 +357,11 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 	if err := a.tellSVID(s, "socket", socket); err != nil {
 		return err
 	}
-	if err := agent.Serve(ctx, listener, svid); err != nil {
+	if err := agent.Serve(serving, listener, svid); err != nil {
 		return failed("FAILED", "cannot serve the Workload API: %v", err)
+	}
+	if ctx.Err() == nil {
+		return failed("UNAUTHENTICATED", "%v; restart the agent with a new token, created with --uses and --ttl to outlast outages", context.Cause(serving))
 	}
 	return ctx.Err()
 }
@@ -374,11 +387,12 @@ func (a *app) caStatusCommand() *cobra.Command {
 }
 
 func (a *app) caStepCommand(step donav1.RolloverCARequest_Step, name, short, long string) *cobra.Command {
-	return &cobra.Command{
+	request := &donav1.RolloverCARequest{Step: step}
+	cmd := &cobra.Command{
 		Use: name, Short: short, Long: long, Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
-				s, err := call(c, name+" CA", c.admin.RolloverCA, &donav1.RolloverCARequest{Step: step})
+				s, err := call(c, name+" CA", c.admin.RolloverCA, request)
 				if err != nil {
 					return err
 				}
@@ -386,6 +400,13 @@ func (a *app) caStepCommand(step donav1.RolloverCARequest_Step, name, short, lon
 			})
 		},
 	}
+	switch step {
+	case donav1.RolloverCARequest_STEP_PREPARE:
+		cmd.Flags().BoolVar(&request.Existing, "existing", false, "use the CA that you copied into the host's ca directory instead of generating one")
+	case donav1.RolloverCARequest_STEP_RETIRE:
+		cmd.Flags().BoolVar(&request.Force, "force", false, "do not wait for admin SVIDs; admins who have not renewed since activation lose access")
+	}
+	return cmd
 }
 
 // caLines draws how the authorities stand.

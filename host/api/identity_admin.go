@@ -1,0 +1,43 @@
+package api
+
+import (
+	"context"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// ListTokens lists the bootstrap tokens that can still be redeemed.
+func (s *HostAdmin) ListTokens(ctx context.Context, _ *donav1.ListTokensRequest) (*donav1.ListTokensReply, error) {
+	issuer, err := s.issuer()
+	if err != nil {
+		return nil, err
+	}
+	return issuer.ListTokens(ctx)
+}
+
+// ListIdentities lists issued and revoked identities.
+func (s *HostAdmin) ListIdentities(ctx context.Context, _ *donav1.ListIdentitiesRequest) (*donav1.ListIdentitiesReply, error) {
+	issuer, err := s.issuer()
+	if err != nil {
+		return nil, err
+	}
+	return issuer.ListIdentities(ctx)
+}
+
+// RevokeIdentity blocks a SPIFFE ID on every host.
+func (s *HostAdmin) RevokeIdentity(ctx context.Context, req *donav1.RevokeIdentityRequest) (*donav1.IdentityInfo, error) {
+	issuer, err := s.issuer()
+	if err != nil {
+		return nil, err
+	}
+	return issuer.Revoke(ctx, actor(ctx), req.SpiffeId, req.Reason)
+}
+
+// ReinstateIdentity lets a revoked SPIFFE ID enroll again.
+func (s *HostAdmin) ReinstateIdentity(ctx context.Context, req *donav1.ReinstateIdentityRequest) (*donav1.IdentityInfo, error) {
+	issuer, err := s.issuer()
+	if err != nil {
+		return nil, err
+	}
+	return issuer.Reinstate(ctx, actor(ctx), req.SpiffeId)
+}
