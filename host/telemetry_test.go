@@ -2,13 +2,16 @@ package host_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
 	"strings"
+	"sync"
 	"testing"
 
-	"github.com/hashicorp/go-hclog"
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -16,7 +19,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/host"
-	"github.com/dodona-project/dodona/host/config"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/donaotel/otlptest"
 )
@@ -115,16 +117,51 @@ func TestTelemetry(t *testing.T) {
 			t.Error("the log does not say that nothing was exported")
 		}
 	})
-	t.Run("bad variables", func(t *testing.T) {
-		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1")
-		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")
-		t.Setenv("OTEL_METRICS_EXPORTER", "prometheus")
-		c, err := config.Load("", nil, map[string]string{"dev": "true", "data-dir": t.TempDir() + "/data"})
+	t.Run("unsupported values only warn", func(t *testing.T) {
+		c := otlptest.Start(t)
+		bad := map[string]string{"OTEL_EXPORTER_OTLP_PROTOCOL": "http/json", "OTEL_TRACES_EXPORTER": "zipkin, OTLP", "OTEL_RESOURCE_ATTRIBUTES": "team=a,oops,"}
+		for name, value := range bad {
+			t.Setenv(name, value)
+		}
+		t.Setenv("OTEL_METRICS_EXPORTER", "NONE")
+		r := start(t, nil)
+		if code, body := post(t, "http://"+r.http+listServices, "Traceparent", "00-"+parent+"-00f067aa0ba902b7-01"); code != 200 {
+			t.Fatal(code, body)
+		}
+		check(t, r.stop())
+		for name, value := range bad {
+			if !strings.Contains(r.log.String(), name) || os.Getenv(name) != value {
+				t.Errorf("%s was not reported, or was changed", name)
+			}
+		}
+		if span := spans(c)[listServices[1:]]; fmt.Sprintf("%x", span.GetTraceId()) != parent || len(c.Metrics()) != 0 || c.Resource()["team"] != "a" {
+			t.Errorf("got span %v, %d metrics, resource %v", span, len(c.Metrics()), c.Resource())
+		}
+	})
+	t.Run("OTLP over HTTP and Prometheus", func(t *testing.T) {
+		var received sync.Map
+		collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			received.Store(r.URL.Path, strings.Contains(string(body), "SetFlag"))
+		}))
+		defer collector.Close()
+		free, err := net.Listen("tcp", "127.0.0.1:0")
 		check(t, err)
-		_, err = host.New(c, hclog.NewNullLogger())
-		var wrong *config.Error
-		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "OTEL_EXPORTER_OTLP_PROTOCOL") || !strings.Contains(err.Error(), "OTEL_METRICS_EXPORTER") {
-			t.Errorf("bad variables: %v", err)
+		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")
+		t.Setenv("OTEL_METRICS_EXPORTER", "otlp,prometheus")
+		t.Setenv("OTEL_EXPORTER_PROMETHEUS_HOST", "127.0.0.1")
+		t.Setenv("OTEL_EXPORTER_PROMETHEUS_PORT", fmt.Sprint(free.Addr().(*net.TCPAddr).Port))
+		check(t, free.Close())
+		r := start(t, nil)
+		if text := metricsOf(t, free.Addr().String()); !strings.Contains(text, "dona_build_info") {
+			t.Errorf("the Prometheus exporter serves %.500s", text)
+		}
+		use(t, r)
+		for _, path := range []string{"/v1/traces", "/v1/metrics"} {
+			if ok, _ := received.Load(path); ok != true {
+				t.Errorf("%s did not receive the call", path)
+			}
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
@@ -33,6 +34,7 @@ const (
 
 func main() {
 	builtin.Dispatch() // a plugin's process never gets past this line
+	pid1.Supervise()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 
@@ -51,6 +53,9 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	log := hclog.New(&hclog.LoggerOptions{
 		Name: "dona-host", Level: hclog.LevelFromString(cfg.LogLevel), Output: stderr, JSONFormat: cfg.LogJSON,
 	})
+	for _, name := range config.UnknownVariables(environ) {
+		log.Warn("ignoring an unknown environment variable; dona-host --help lists the valid ones", "name", name)
+	}
 
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)

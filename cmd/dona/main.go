@@ -9,8 +9,10 @@ import (
 	"os"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cli"
+	"github.com/dodona-project/dodona/cmd/internal/pid1"
 )
 
 func main() {
+	pid1.Supervise()
 	os.Exit(cli.Main(context.Background(), os.Args[1:]))
 }

@@ -105,6 +105,7 @@ func files(o plugins.Options) (ids []plugins.ID) {
 func (c *checker) run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
+	defer startup.ExportMetrics("proxy-checker", c.settings.CheckerID, c.registry, c.log)()
 	admin := &http.Server{Handler: c.adminHandler(), ReadHeaderTimeout: 10 * time.Second}
 	if c.admin != nil {
 		defer func() {

@@ -7,12 +7,14 @@ import (
 	"os"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
 )
 
 func main() {
 	builtin.Dispatch() // a probe's process never gets past this line
+	pid1.Supervise()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 

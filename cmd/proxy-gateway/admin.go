@@ -11,8 +11,7 @@ import (
 )
 
 // adminHandler serves /healthz, /readyz and /metrics.
-func (g *gateway) adminHandler() http.Handler {
-	registry := prometheus.NewRegistry()
+func (g *gateway) adminHandler(registry *prometheus.Registry) http.Handler {
 	registry.MustRegister(metrics{g})
 	return startup.Admin(g.notReady, registry)
 }

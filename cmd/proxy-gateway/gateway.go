@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
@@ -172,7 +173,9 @@ func (g *gateway) run(ctx context.Context) error {
 	work.Go(func() { g.reload(session) })
 	served := make(chan error, 1)
 	work.Go(func() { served <- g.serve(session) })
-	admin := &http.Server{Handler: g.adminHandler(), ReadHeaderTimeout: 10 * time.Second}
+	registry := prometheus.NewRegistry()
+	defer startup.ExportMetrics("proxy-gateway", g.settings.WorkerID, registry, g.log)()
+	admin := &http.Server{Handler: g.adminHandler(registry), ReadHeaderTimeout: 10 * time.Second}
 	if g.admin != nil {
 		work.Go(func() {
 			if err := admin.Serve(g.admin); !errors.Is(err, http.ErrServerClosed) {

@@ -7,11 +7,15 @@ import (
 	"io"
 	"os"
 
+	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/settings"
 )
 
-func main() { os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr)) }
+func main() {
+	pid1.Supervise()
+	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
+}
 
 func run(args, environ []string, stdout, stderr io.Writer) int {
 	s, err := settings.Read(args, environ, stdout)

@@ -1,79 +1,34 @@
-// Package telemetry exports a host's calls and metrics by OTLP. The host's wiring
-// starts it; what it exports is what the API serves and what /metrics shows.
+// Package telemetry exports a server's calls and Prometheus metrics through
+// OpenTelemetry, as the standard OTEL_* variables specify. Nothing is exported by default.
 //
-// The standard variables say whether and where to. There is no export unless one of
-// OTEL_EXPORTER_OTLP_ENDPOINT, OTEL_EXPORTER_OTLP_TRACES_ENDPOINT and
-// OTEL_EXPORTER_OTLP_METRICS_ENDPOINT is set, and none with OTEL_SDK_DISABLED=true;
-// OTEL_TRACES_EXPORTER or OTEL_METRICS_EXPORTER none leaves one of the two out.
-//
-// It promises never to hold the host up: what cannot be sent is dropped and logged,
-// and what waits to be sent is bounded.
+// Telemetry never stops or blocks a server: invalid settings are logged and ignored,
+// queues are bounded, and data that cannot be sent is dropped.
 package telemetry
 
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
+	"os"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	bridge "go.opentelemetry.io/contrib/bridges/prometheus"
+	"go.opentelemetry.io/contrib/exporters/autoexport"
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc/filters"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetricgrpc"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/metric/noop"
 	"go.opentelemetry.io/otel/propagation"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"google.golang.org/grpc/stats"
+
+	"github.com/dodona-project/dodona/internal/otelenv"
 )
-
-// Settings say what is exported.
-type Settings struct{ Traces, Metrics bool }
-
-// Read takes the settings from the standard variables, as get gives them. Its error
-// names the variable and what it may be.
-func Read(get func(name string) string) (Settings, error) {
-	if strings.EqualFold(get("OTEL_SDK_DISABLED"), "true") {
-		return Settings{}, nil
-	}
-	var errs []error
-	signal := func(name string) bool {
-		exporter := "OTEL_" + name + "_EXPORTER"
-		switch v := get(exporter); v {
-		case "", "otlp":
-		case "none":
-			return false
-		default:
-			errs = append(errs, fmt.Errorf("%s must be otlp or none, got %.40q", exporter, v))
-			return false
-		}
-		own := "OTEL_EXPORTER_OTLP_" + name + "_"
-		if get("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && get(own+"ENDPOINT") == "" {
-			return false
-		}
-		protocol := own + "PROTOCOL"
-		if get(protocol) == "" {
-			protocol = "OTEL_EXPORTER_OTLP_PROTOCOL"
-		}
-		if v := get(protocol); v != "" && v != "grpc" {
-			errs = append(errs, fmt.Errorf("%s must be grpc, got %.40q", protocol, v))
-		}
-		return true
-	}
-	s := Settings{Traces: signal("TRACES"), Metrics: signal("METRICS")}
-	if err := errors.Join(errs...); err != nil {
-		return Settings{}, err
-	}
-	return s, nil
-}
 
 // Host says who exports.
 type Host struct{ ID, Version string }
@@ -86,50 +41,67 @@ type Exporter struct {
 	shutdown []func(context.Context) error
 }
 
-// Start begins to export calls, and what metrics holds every OTEL_METRIC_EXPORT_INTERVAL
-// (a minute). It does not wait for a receiver. What OpenTelemetry has to say later is
-// logged, which is a setting of the whole process.
+// Start is [StartAs] for dona-host. The error is always nil.
 func Start(ctx context.Context, s Settings, host Host, metrics prometheus.Gatherer, log hclog.Logger) (*Exporter, error) {
-	e := &Exporter{}
-	if !s.Traces && !s.Metrics {
-		return e, nil
-	}
-	otel.SetErrorHandler(&said{log: log})
-	who, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
-		attribute.String("service.name", "dona-host"), attribute.String("service.version", host.Version),
-		attribute.String("service.instance.id", host.ID),
-	), resource.WithFromEnv()) // what the environment says wins
-	if err != nil {
-		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: %w", err)
-	}
-	if s.Traces {
-		spans, err := otlptracegrpc.New(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("export traces: %w", err)
-		}
-		traces := sdktrace.NewTracerProvider(sdktrace.WithBatcher(spans), sdktrace.WithResource(who))
-		e.shutdown = append(e.shutdown, func(ctx context.Context) error {
-			err := traces.Shutdown(ctx)
-			if ctx.Err() != nil { // it goes on sending: cut it off
-				_ = spans.Shutdown(ctx)
-			}
-			return err
+	return StartAs(ctx, "dona-host", s, host, metrics, log), nil
+}
+
+// StartAs begins to export under a default service name, without waiting for a
+// collector. It makes log the process-wide destination of OpenTelemetry's errors.
+func StartAs(ctx context.Context, name string, s Settings, host Host, metrics prometheus.Gatherer, log hclog.Logger) *Exporter {
+	e, env := &Exporter{}, &otelenv.Env{Get: os.Getenv}
+	spans := build(env, otelenv.Traces, s.Traces, func() (sdktrace.SpanExporter, error) { return autoexport.NewSpanExporter(ctx) })
+	readers := build(env, otelenv.Metrics, s.Metrics, func() (sdkmetric.Reader, error) {
+		autoexport.WithFallbackMetricProducer(func(context.Context) (sdkmetric.Producer, error) {
+			return bridge.NewMetricProducer(bridge.WithGatherer(metrics)), nil
 		})
-		e.Calls = otelgrpc.NewServerHandler(
-			otelgrpc.WithTracerProvider(traces), otelgrpc.WithPropagators(propagation.TraceContext{}),
-			otelgrpc.WithMeterProvider(noop.NewMeterProvider()), // calls are among the host's own metrics
-			otelgrpc.WithFilter(filters.Not(filters.HealthCheck())),
-		)
+		defer autoexport.WithFallbackMetricProducer(nil)
+		return autoexport.NewMetricReader(ctx)
+	})
+	for _, warning := range env.Warnings {
+		log.Warn(warning)
 	}
-	if s.Metrics {
-		points, err := otlpmetricgrpc.New(ctx)
-		if err != nil {
-			return nil, errors.Join(fmt.Errorf("export metrics: %w", err), e.Shutdown(ctx))
-		}
-		reader := sdkmetric.NewPeriodicReader(points, sdkmetric.WithProducer(bridge.NewMetricProducer(bridge.WithGatherer(metrics))))
+	if len(spans)+len(readers) == 0 {
+		return e
+	}
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("ignoring an invalid OTEL_* value", "error", err) }))
+	defer otel.SetErrorHandler(&said{log: log})
+	who, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
+		attribute.String("service.name", name), attribute.String("service.version", host.Version),
+		attribute.String("service.instance.id", host.ID),
+	), resource.WithFromEnv()) // the environment takes precedence
+	if err != nil {
+		log.Warn("ignoring part of OTEL_RESOURCE_ATTRIBUTES", "error", err)
+	}
+	if len(spans) > 0 {
+		e.traceCalls(spans, who)
+	}
+	for _, reader := range readers {
 		e.shutdown = append(e.shutdown, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader), sdkmetric.WithResource(who)).Shutdown)
 	}
-	return e, nil
+	return e
+}
+
+func (e *Exporter) traceCalls(exporters []sdktrace.SpanExporter, who *resource.Resource) {
+	options := []sdktrace.TracerProviderOption{sdktrace.WithResource(who)}
+	for _, exporter := range exporters {
+		options = append(options, sdktrace.WithBatcher(exporter))
+	}
+	traces := sdktrace.NewTracerProvider(options...)
+	e.shutdown = append(e.shutdown, func(ctx context.Context) error {
+		err := traces.Shutdown(ctx)
+		if ctx.Err() != nil { // abort exports in flight
+			for _, exporter := range exporters {
+				_ = exporter.Shutdown(ctx)
+			}
+		}
+		return err
+	})
+	e.Calls = otelgrpc.NewServerHandler(
+		otelgrpc.WithTracerProvider(traces), otelgrpc.WithPropagators(propagation.TraceContext{}),
+		otelgrpc.WithMeterProvider(noop.NewMeterProvider()), // calls are among the host's own metrics
+		otelgrpc.WithFilter(filters.Not(filters.HealthCheck())),
+	)
 }
 
 // Shutdown sends what was not sent yet, all at once and until ctx ends, and stops.

@@ -5,7 +5,7 @@
 //	defer telemetry.Shutdown(ctx)
 //	client, err := dona.Dial(ctx, target, telemetry.Option())
 //
-// Start sends OTLP over gRPC, set up by the standard variables: that is where
+// Start sends OTLP over gRPC or HTTP, set up by the standard variables: that is where
 // OTEL_EXPORTER_OTLP_ENDPOINT says, with OTEL_EXPORTER_OTLP_HEADERS, _TIMEOUT,
 // _CERTIFICATE and so on, under OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES, and
 // not at all with OTEL_SDK_DISABLED=true. A program that has OpenTelemetry set up
@@ -44,15 +44,13 @@ import (
 	"strconv"
 	"strings"
 
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetricgrpc"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/metric"
-	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/dodona-project/dodona/internal/otelenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -68,26 +66,24 @@ type Telemetry struct {
 
 // Start begins to export by the standard variables. It does not wait for a
 // receiver: while there is none, spans are dropped as OpenTelemetry does it.
+// Unsupported values are ignored and reported to OpenTelemetry's error handler.
 func Start(ctx context.Context) (*Telemetry, error) {
-	if strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") {
+	env := &otelenv.Env{Get: os.Getenv}
+	if env.Disabled() {
 		return &Telemetry{}, nil
 	}
-	for _, name := range []string{"OTEL_EXPORTER_OTLP_PROTOCOL", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_METRICS_PROTOCOL"} {
-		if v := os.Getenv(name); v != "" && v != "grpc" {
-			return nil, fmt.Errorf("%s must be grpc, got %.40q; for another protocol, pass your own providers to NewObserver", name, v)
-		}
-	}
-	spans, err := otlptracegrpc.New(ctx)
+	traces, err := tracerProvider(ctx, env)
 	if err != nil {
-		return nil, fmt.Errorf("export traces: %w", err)
+		return nil, err
 	}
-	traces := sdktrace.NewTracerProvider(sdktrace.WithBatcher(spans))
 	t := &Telemetry{shutdown: []func(context.Context) error{traces.Shutdown}}
-	points, err := otlpmetricgrpc.New(ctx)
+	metrics, err := meterProvider(ctx, env)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("export metrics: %w", err), t.Shutdown(ctx))
+		return nil, errors.Join(err, t.Shutdown(ctx))
 	}
-	metrics := sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewPeriodicReader(points)))
+	for _, warning := range env.Warnings {
+		otel.Handle(errors.New(warning))
+	}
 	t.shutdown = append(t.shutdown, metrics.Shutdown)
 	if t.observer, err = NewObserver(traces, metrics); err != nil {
 		return nil, errors.Join(err, t.Shutdown(ctx))

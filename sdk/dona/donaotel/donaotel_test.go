@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -178,11 +180,26 @@ func TestNestsInTheCallersTrace(t *testing.T) {
 	}
 }
 
-func TestStart(t *testing.T) {
-	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")
-	if _, err := donaotel.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "OTEL_EXPORTER_OTLP_PROTOCOL") {
-		t.Errorf("another protocol: %v", err)
+func TestExporterSelection(t *testing.T) {
+	paths := make(chan string, 16)
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { paths <- r.URL.Path }))
+	defer collector.Close()
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "HTTP/protobuf")
+	t.Setenv("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json") // ignored
+	for exporter, want := range map[string]int{"NONE": 0, "otlp,unknown": 1} {
+		t.Setenv("OTEL_METRICS_EXPORTER", exporter)
+		telemetry, err := donaotel.Start(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := telemetry.Shutdown(t.Context()); err != nil || len(paths) != want || want == 1 && <-paths != "/v1/metrics" {
+			t.Fatalf("%s: error %v, want %d metric exports", exporter, err, want)
+		}
 	}
+}
+
+func TestStart(t *testing.T) {
 	t.Setenv("OTEL_SDK_DISABLED", "true")
 	telemetry, err := donaotel.Start(t.Context())
 	if err != nil {

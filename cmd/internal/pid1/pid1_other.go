@@ -1,0 +1,6 @@
+//go:build !linux
+
+package pid1
+
+// Supervise does nothing outside Linux.
+func Supervise() {}

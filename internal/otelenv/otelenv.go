@@ -1,0 +1,69 @@
+// Package otelenv interprets the OTEL_* variables that select exporters, for the servers
+// and the SDK. Values are case-insensitive, and unsupported ones are ignored with a
+// warning.
+package otelenv
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The signals, as they appear in variable names.
+const (
+	Traces  = "TRACES"
+	Metrics = "METRICS"
+)
+
+// Env reads variables through Get and collects warnings about them.
+type Env struct {
+	Get      func(name string) string
+	Warnings []string
+}
+
+// Disabled reports whether all export is switched off.
+func (e *Env) Disabled() bool {
+	return slices.Contains(e.values("OTEL_SDK_DISABLED", "true", "false"), "true")
+}
+
+// Exporters returns the selected exporters of a signal among otlp, which is the
+// default, and others.
+func (e *Env) Exporters(signal string, others ...string) []string {
+	names := e.values("OTEL_"+signal+"_EXPORTER", append([]string{"none", "otlp"}, others...)...)
+	switch {
+	case len(names) == 0:
+		return []string{"otlp"}
+	case slices.Contains(names, "none"):
+		return nil
+	}
+	return names
+}
+
+// Protocol returns the OTLP protocol of a signal: grpc, the default, or http/protobuf.
+func (e *Env) Protocol(signal string) string {
+	for _, name := range []string{"OTEL_EXPORTER_OTLP_" + signal + "_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"} {
+		if values := e.values(name, "grpc", "http/protobuf"); len(values) > 0 {
+			return values[0]
+		}
+	}
+	return "grpc"
+}
+
+// values returns the distinct supported items of a comma-separated variable.
+func (e *Env) values(name string, supported ...string) (values []string) {
+	for value := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(e.Get(name), ",", " "))) {
+		if slices.Contains(supported, value) {
+			values = appendNew(values, value)
+		} else {
+			e.Warnings = appendNew(e.Warnings, fmt.Sprintf("ignoring %.40q in %s; supported: %s", value, name, strings.Join(supported, ", ")))
+		}
+	}
+	return values
+}
+
+func appendNew(list []string, item string) []string {
+	if slices.Contains(list, item) {
+		return list
+	}
+	return append(list, item)
+}
