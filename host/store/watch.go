@@ -19,10 +19,11 @@ type watches struct {
 }
 
 type watch struct {
-	prefix string
-	ch     chan struct{}
-	timer  *time.Timer
-	stop   func() bool
+	prefix  string
+	ch      chan struct{}
+	timer   *time.Timer
+	stop    func() bool
+	changes *Changes // nil unless the watcher collects keys
 }
 
 func newWatches(relist time.Duration) *watches {
@@ -32,7 +33,7 @@ func newWatches(relist time.Duration) *watches {
 func (w *watches) add(ctx context.Context, prefix string) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	one := &watch{prefix: prefix, ch: make(chan struct{}, 1)}
+	one := &watch{prefix: prefix, ch: make(chan struct{}, 1), changes: attachChanges(ctx)}
 	if w.closed || ctx.Err() != nil {
 		close(one.ch)
 		return one.ch
@@ -63,7 +64,9 @@ func (w *watches) tick(one *watch) {
 	one.timer.Reset(w.relist)
 }
 
+// fire signals a change without specifying the key.
 func (one *watch) fire() {
+	one.changes.Invalidate()
 	select {
 	case one.ch <- struct{}{}:
 	default:
@@ -101,7 +104,11 @@ func (w *watches) notify(keys iter.Seq[string]) {
 				continue
 			}
 			for one := range w.byPrefix[key[:n]] {
-				one.fire()
+				if one.changes != nil {
+					one.changes.add(key)
+				} else {
+					one.fire()
+				}
 			}
 		}
 	}

@@ -39,10 +39,19 @@ func newState() *state {
 	return &state{
 		records: tree[string, store.Record]{compare: strings.Compare},
 		members: tree[memberKey, uint64]{compare: func(a, b memberKey) int {
-			return cmp.Or(strings.Compare(a.index, b.index), strings.Compare(a.member, b.member))
+			if a.index != b.index {
+				return strings.Compare(a.index, b.index)
+			}
+			return strings.Compare(a.member, b.member)
 		}},
 		scores: tree[scoreKey, struct{}]{compare: func(a, b scoreKey) int {
-			return cmp.Or(strings.Compare(a.index, b.index), cmp.Compare(a.score, b.score), strings.Compare(a.member, b.member))
+			switch {
+			case a.index != b.index:
+				return strings.Compare(a.index, b.index)
+			case a.score != b.score:
+				return cmp.Compare(a.score, b.score)
+			}
+			return strings.Compare(a.member, b.member)
 		}},
 		logs: tree[string, logHead]{compare: strings.Compare},
 		tail: tree[logKey, []byte]{compare: func(a, b logKey) int {
