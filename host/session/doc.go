@@ -1,9 +1,10 @@
 // Package session keeps the registrations of clients: leases that last while
-// heartbeats come, and the fences that make a report count once. It serves every
-// plane; what depends on a lease (an endpoint, a worker) is written by the plane
+// heartbeats come, and the fences that make a report count once. It serves the
+// service plane; egress workers have their own sessions and share only
+// [CheckSequence]. The endpoint that depends on a lease is written by the plane
 // itself, through the [Plane] interface, in the same transaction.
 //
-// host/api drives it: one [Registry] per plane, [Registry.Start] before the
+// host/api drives it: one [Registry], [Registry.Start] before the
 // listeners, [Registry.Run] beside them, one [Stream] per client stream.
 //
 // What it promises:

@@ -50,16 +50,16 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 		return FenceResult{}, err
 	}
 	res := FenceResult{Kind: Accepted}
-	switch {
-	case version == 0:
-	case sequence < have.GetSequence():
-		return FenceResult{}, refusal.New(refusal.Aborted, "sequence is %d, but this reporter has already sent %d: continue from there or use a new reporter ID", sequence, have.GetSequence())
-	case sequence > have.GetSequence():
-		res.Gap = sequence - have.GetSequence() - 1
-	case bytes.Equal(digest[:], have.GetDigest()):
-		res = FenceResult{Kind: Replay, Dropped: have.GetDropped()}
-	default:
-		return FenceResult{}, refusal.New(refusal.AlreadyExists, "sequence %d was already sent with different content; a retry must repeat the same bytes", sequence)
+	if version != 0 {
+		replay, err := CheckSequence("sequence", have.GetSequence(), have.GetDigest(), sequence, digest[:])
+		switch {
+		case err != nil:
+			return FenceResult{}, err
+		case replay:
+			res = FenceResult{Kind: Replay, Dropped: have.GetDropped()}
+		default:
+			res.Gap = sequence - have.GetSequence() - 1
+		}
 	}
 	now := tx.Now().UnixMilli()
 	if err := store.Save(tx, fenceKey(reporter), &statev1.Fence{
@@ -68,6 +68,22 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 		return FenceResult{}, err
 	}
 	return res, tx.IndexPut(fenceIndex, reporter, uint64(now))
+}
+
+// CheckSequence compares a report with the last one accepted from its sender. Sequence
+// numbers must rise, gaps allowed, and the same number with the same digest is a replay.
+// A lower number is rejected as Aborted and different content as AlreadyExists; field
+// names the number in those errors.
+func CheckSequence(field string, last uint64, lastDigest []byte, sequence uint64, digest []byte) (replay bool, err error) {
+	switch {
+	case sequence < last:
+		return false, refusal.New(refusal.Aborted, "%s is %d, but this sender has already sent %d; continue from there", field, sequence, last)
+	case sequence > last:
+		return false, nil
+	case bytes.Equal(digest, lastDigest):
+		return true, nil
+	}
+	return false, refusal.New(refusal.AlreadyExists, "%s %d was already sent with different content; a retry must be identical", field, sequence)
 }
 
 // FenceDropped notes, in the transaction that accepted a report, how many of its
@@ -96,6 +112,9 @@ func SweepFences(ctx context.Context, st store.Store) (removed int, err error) {
 			limit := tx.Now().Add(-FenceKept).UnixMilli()
 			entries, err := tx.Scan(fenceIndex, 0, uint64(min(max(limit, 0), math.MaxInt64)), batch)
 			if err != nil {
+				return err
+			}
+			if err := store.Fetch(tx, entries, fenceKey); err != nil {
 				return err
 			}
 			idle = len(entries)

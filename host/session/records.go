@@ -15,6 +15,8 @@ const WholePlane = "*"
 const (
 	leaseIndex  = "lease"  // member plane/scope/id, by deadline
 	freezeIndex = "freeze" // member plane/scope, by end
+
+	freezePrefix = "freeze/"
 )
 
 // A name is where a lease lives; its member is what the index knows it by.
@@ -43,7 +45,7 @@ func parseMember(member string) (name, bool) {
 
 func servingKey(plane, host string) string { return "serving/" + plane + "/" + host }
 func scopeKey(plane, scope string) string  { return "leases/" + plane + "/" + scope }
-func freezeKey(plane, scope string) string { return "freeze/" + plane + "/" + scope }
+func freezeKey(plane, scope string) string { return freezePrefix + plane + "/" + scope }
 
 func loadLease(tx store.ReadTx, n name) (*statev1.Lease, error) {
 	l := new(statev1.Lease)

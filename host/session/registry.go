@@ -77,8 +77,9 @@ type Registry struct {
 	rules   Rules
 	log     hclog.Logger
 	metrics *metrics
+	batcher batcher
 
-	seen     atomic.Int64  // store clock of the last sweep, in ms; a gap tells of a pause
+	seen     atomic.Int64  // store clock of the sweep's last progress, in ms; a gap means a pause
 	first    atomic.Uint64 // Info().First of the store at the last sweep
 	signed   int64         // store clock of the last sign, in ms; the sweep's
 	started  atomic.Bool
@@ -291,6 +292,9 @@ func (r *Registry) Alarms(ctx context.Context) ([]Alarm, error) {
 		now := tx.Now().UnixMilli()
 		entries, err := tx.Scan(freezeIndex, uint64(max(now, 0)), store.MaxScore, 0)
 		if err != nil {
+			return err
+		}
+		if err := store.Fetch(tx, entries, func(member string) string { return freezePrefix + member }); err != nil {
 			return err
 		}
 		for _, e := range entries {

@@ -73,39 +73,19 @@ func (s *Stream) Beat(ctx context.Context, rep Report, payload proto.Message) er
 		return err
 	}
 	r := s.registry
-	if !s.allow.take(time.Now()) {
+	now := time.Now()
+	// An early heartbeat usually announces a drain or a failure.
+	routine := now.Sub(s.allow.last) >= r.rules.Heartbeat/2
+	if !s.allow.take(now) {
 		r.metrics.beats.WithLabelValues("flood").Inc()
 		return refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.allow.rate))
 	}
-	var result string
-	err := r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
-		l, err := s.load(tx)
-		if err != nil {
-			return err
-		}
-		if l == nil {
-			result = "late"
-			return nil
-		}
-		if rep.Sequence != 0 && rep.Sequence <= l.GetSequence() {
-			result = "replayed"
-			return nil
-		}
-		result = "renewed"
-		take(l, rep)
-		l.Heartbeats++
-		l.Detached = false
-		l.DeadlineMs = tx.Now().Add(r.rules.TTL()).UnixMilli()
-		if err := saveLease(tx, l); err != nil {
-			return err
-		}
-		return r.plane.Beat(tx, l, payload)
-	})
-	if err != nil {
+	one := &renewal{stream: s, report: rep, payload: payload}
+	if err := r.renew(ctx, one, routine); err != nil {
 		return err
 	}
-	r.metrics.beats.WithLabelValues(result).Inc()
-	switch result {
+	r.metrics.beats.WithLabelValues(one.result).Inc()
+	switch one.result {
 	case "late":
 		s.stop(replacedOrGone())
 		return s.Err()
@@ -203,13 +183,11 @@ type bucket struct {
 
 func newBucket(heartbeat time.Duration) bucket {
 	rate := max(10, 4/heartbeat.Seconds())
-	return bucket{rate: rate, tokens: 2 * rate}
+	return bucket{rate: rate, tokens: 2 * rate, last: time.Now()}
 }
 
 func (b *bucket) take(now time.Time) bool {
-	if !b.last.IsZero() {
-		b.tokens = min(2*b.rate, b.tokens+b.rate*now.Sub(b.last).Seconds())
-	}
+	b.tokens = min(2*b.rate, b.tokens+b.rate*now.Sub(b.last).Seconds())
 	b.last = now
 	if b.tokens < 1 {
 		return false

@@ -1,11 +1,14 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -17,117 +20,8 @@ import (
 const (
 	endsPerTx  = 1000        // leases that one transaction ends
 	fencePause = time.Minute // between two sweeps of the fences
+	scopeBatch = 64          // scopes that are updated concurrently
 )
-
-// Start remembers the leases that this host has served before and freezes their
-// removal until enough of their clients are back, here or at another host. It is
-// called once, before the first registration.
-func (r *Registry) Start(ctx context.Context) error {
-	scopes := make(map[string][]string)
-	var now int64
-	err := r.store.View(ctx, func(tx store.ReadTx) error {
-		clear(scopes)
-		now = tx.Now().UnixMilli()
-		seen := make(map[string]bool)
-		for from := uint64(0); ; {
-			entries, err := tx.Scan(leaseIndex, from, store.MaxScore, store.MaxScan)
-			if err != nil {
-				return err
-			}
-			fresh := 0
-			for _, e := range entries {
-				if seen[e.Member] {
-					continue
-				}
-				seen[e.Member] = true
-				fresh++
-				if n, ok := parseMember(e.Member); ok && n.plane == r.name {
-					scopes[n.scope] = append(scopes[n.scope], n.id)
-				}
-			}
-			if len(entries) < store.MaxScan || fresh == 0 {
-				return nil
-			}
-			from = entries[len(entries)-1].Score
-		}
-	})
-	if err != nil {
-		return fmt.Errorf("session: start: %w", err)
-	}
-	for scope, ids := range scopes {
-		if err := r.remember(ctx, scope, ids); err != nil {
-			return fmt.Errorf("session: start: %s: %w", scope, err)
-		}
-	}
-	r.first.Store(r.store.Info().First)
-	r.see(now)
-	r.started.Store(true)
-	return nil
-}
-
-func (r *Registry) remember(ctx context.Context, scope string, ids []string) error {
-	return r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
-		leases, err := r.leases(tx, scope, ids)
-		if err != nil {
-			return err
-		}
-		if r.shared {
-			// What others serve goes on, and what nobody serves any more ends as
-			// anything does that misses its heartbeats.
-			leases = slices.DeleteFunc(leases, func(l *statev1.Lease) bool { return l.GetHost() != r.host })
-		}
-		if len(leases) == 0 {
-			return nil
-		}
-		fresh := uint32(0)
-		for _, l := range leases {
-			if !l.Remembered {
-				fresh++
-			}
-			l.Remembered, l.Detached = true, true
-			if err := saveLease(tx, l); err != nil {
-				return err
-			}
-		}
-		now, total := tx.Now(), uint32(len(leases))
-		counts := &statev1.LeaseScope{Leases: total, Remembered: total}
-		f := &statev1.Freeze{
-			Reason: FreezeRestart, Remembered: total,
-			SinceMs: now.UnixMilli(), UntilMs: now.Add(r.rules.Restart).UnixMilli(),
-		}
-		if r.shared {
-			if err := r.join(tx, scope, fresh, counts, f); err != nil {
-				return err
-			}
-		}
-		if err := saveScope(tx, r.name, scope, counts); err != nil {
-			return err
-		}
-		return saveFreeze(tx, r.name, scope, f)
-	})
-}
-
-// join adds a start of this host, with fresh leases that nobody waits for yet, to
-// what other hosts have written of the scope: theirs go on to count, and a freeze
-// that holds now is not made shorter.
-func (r *Registry) join(tx store.Tx, scope string, fresh uint32, counts *statev1.LeaseScope, f *statev1.Freeze) error {
-	had := new(statev1.LeaseScope)
-	if _, err := store.Load(tx, scopeKey(r.name, scope), had); err != nil {
-		return err
-	}
-	before, err := loadFreeze(tx, r.name, scope)
-	if err != nil {
-		return err
-	}
-	counts.Leases = max(had.GetLeases(), counts.GetLeases())
-	counts.Remembered = had.GetRemembered() + fresh
-	counts.EndedMs = had.GetEndedMs()
-	f.Remembered = counts.Remembered
-	if active(before, f.SinceMs) {
-		f.UntilMs = max(f.UntilMs, before.UntilMs)
-	}
-	return nil
-}
 
 // leases reads those of ids that exist.
 func (r *Registry) leases(tx store.ReadTx, scope string, ids []string) ([]*statev1.Lease, error) {
@@ -157,7 +51,9 @@ func (r *Registry) leases(tx store.ReadTx, scope string, ids []string) ([]*state
 func (r *Registry) Run(ctx context.Context) error {
 	tick := time.NewTicker(min(r.rules.Heartbeat/4, time.Second))
 	defer tick.Stop()
-	var fences time.Time
+	var fences sync.WaitGroup
+	defer fences.Wait()
+	fences.Go(func() { r.sweepFences(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -165,18 +61,47 @@ func (r *Registry) Run(ctx context.Context) error {
 				r.unsign()
 			}
 			return ctx.Err()
-		case now := <-tick.C:
+		case <-tick.C:
 			if err := r.Sweep(ctx); err != nil && ctx.Err() == nil {
 				r.log.Error("lease sweep failed; retrying", "plane", r.name, "error", err)
 			}
-			if now.Sub(fences) >= fencePause {
-				fences = now
-				if _, err := SweepFences(ctx, r.store); err != nil && ctx.Err() == nil {
-					r.log.Error("report fence sweep failed; retrying", "error", err)
-				}
-			}
 		}
 	}
+}
+
+// sweepFences runs beside the lease sweep, which a backlog of fences must not delay.
+func (r *Registry) sweepFences(ctx context.Context) {
+	for wait := time.Second; ; wait = fencePause {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		if _, err := SweepFences(ctx, r.store); err != nil && ctx.Err() == nil {
+			r.log.Error("report fence sweep failed; retrying", "error", err)
+		}
+	}
+}
+
+// eachScope runs update for a batch of scopes at a time, so that the store combines
+// their transactions into one commit. It stops after the first batch with an error.
+func eachScope(scopes []string, update func(scope string) error) error {
+	for batch := range slices.Chunk(scopes, scopeBatch) {
+		errs := make([]error, len(batch))
+		var wg sync.WaitGroup
+		for i, scope := range batch {
+			wg.Go(func() {
+				if err := update(scope); err != nil {
+					errs[i] = fmt.Errorf("%s: %w", scope, err)
+				}
+			})
+		}
+		wg.Wait()
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Sweep looks once at all overdue leases and ends those whose time has come. Run
@@ -216,12 +141,7 @@ func (r *Registry) Sweep(ctx context.Context) error {
 	if frozen {
 		return damage // what sat out a freeze is still there: its record is needed
 	}
-	for _, scope := range over {
-		if err := r.thaw(ctx, scope); err != nil {
-			return err
-		}
-	}
-	return damage
+	return cmp.Or(eachScope(over, func(scope string) error { return r.thaw(ctx, scope) }), damage)
 }
 
 // due lists the overdue leases by scope, leaving out the scopes where a freeze
@@ -232,7 +152,7 @@ func (r *Registry) due(tx store.ReadTx, now int64) (due map[string][]string, hel
 		return nil, 0, false, err
 	}
 	due = make(map[string][]string)
-	newest := make(map[string]int64)
+	freezes := []string{freezeKey(r.name, WholePlane)}
 	oldest := make(map[string]int64)
 	for _, e := range entries {
 		n, ok := parseMember(e.Member)
@@ -241,9 +161,12 @@ func (r *Registry) due(tx store.ReadTx, now int64) (due map[string][]string, hel
 		}
 		if len(due[n.scope]) == 0 {
 			oldest[n.scope] = int64(e.Score)
+			freezes = append(freezes, freezeKey(r.name, n.scope))
 		}
 		due[n.scope] = append(due[n.scope], n.id)
-		newest[n.scope] = int64(e.Score)
+	}
+	if _, err := tx.GetMany(freezes...); err != nil {
+		return nil, 0, false, err
 	}
 	whole, err := loadFreeze(tx, r.name, WholePlane)
 	if err != nil {
@@ -279,38 +202,32 @@ func (r *Registry) thawed(tx store.ReadTx, now int64) ([]string, error) {
 	return over, nil
 }
 
-// end judges the scopes in due, in order of their names. Damage in one keeps no
-// other from being judged.
+// end judges the scopes in due. A corrupt record affects only its own scope.
 func (r *Registry) end(ctx context.Context, due map[string][]string, held int) (all int, damage, err error) {
 	if len(due) == 0 { // only a pause to write down
 		due = map[string][]string{WholePlane: nil}
 	}
-	names := make([]string, 0, len(due))
-	for scope := range due {
-		names = append(names, scope)
-	}
-	slices.Sort(names)
-	for _, scope := range names {
-		for {
-			left, more, err := r.sweepScope(ctx, scope, due[scope])
-			switch {
-			case errors.Is(err, store.ErrDamaged):
-				damage = errors.Join(damage, fmt.Errorf("%s: %w", scope, err))
-			case err != nil:
-				return held, damage, fmt.Errorf("%s: %w", scope, err)
-			}
-			if !more {
-				held += left
-				break
-			}
+	var mu sync.Mutex
+	err = eachScope(slices.Sorted(maps.Keys(due)), func(scope string) error {
+		left, more, err := r.sweepScope(ctx, scope, due[scope])
+		for more {
+			left, more, err = r.sweepScope(ctx, scope, due[scope])
 		}
-	}
-	return held, damage, nil
+		mu.Lock()
+		defer mu.Unlock()
+		held += left
+		if errors.Is(err, store.ErrDamaged) {
+			damage, err = errors.Join(damage, fmt.Errorf("%s: %w", scope, err)), nil
+		}
+		return err
+	})
+	return held, damage, err
 }
 
 // sweepScope judges the leases of one scope in one transaction; more is true when
 // some that may end are left for the next.
 func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (held int, more bool, err error) {
+	var now int64
 	var ended []*statev1.Lease
 	var froze *statev1.Freeze
 	err = r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
@@ -319,7 +236,7 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 		if err != nil {
 			return err
 		}
-		froze = f
+		now, froze = sc.Now, f
 		leases, err := r.leases(tx, scope, ids)
 		if err == nil {
 			leases, err = r.ours(tx, leases, sc.Now)
@@ -353,6 +270,7 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 	if err != nil {
 		return 0, false, err
 	}
+	r.see(now) // a long sweep is not a pause; this transaction has recorded any real one
 	if froze != nil {
 		r.frozen(scope, froze)
 	}
@@ -387,6 +305,9 @@ func (r *Registry) noted(j Judgement, sc Scene) *statev1.Freeze {
 // would, and returns that freeze.
 func (r *Registry) scene(tx store.Tx, scope string) (sc Scene, counts *statev1.LeaseScope, froze *statev1.Freeze, err error) {
 	sc.Now = tx.Now().UnixMilli()
+	if _, err = tx.GetMany(scopeKey(r.name, scope), freezeKey(r.name, scope), freezeKey(r.name, WholePlane)); err != nil {
+		return sc, nil, nil, err
+	}
 	counts = new(statev1.LeaseScope)
 	if _, err = store.Load(tx, scopeKey(r.name, scope), counts); err != nil {
 		return sc, nil, nil, err
@@ -417,8 +338,8 @@ func (r *Registry) paused(now int64) bool {
 }
 
 func (r *Registry) see(now int64) {
-	if now > r.seen.Load() {
-		r.seen.Store(now)
+	for seen := r.seen.Load(); now > seen && !r.seen.CompareAndSwap(seen, now); {
+		seen = r.seen.Load()
 	}
 }
 

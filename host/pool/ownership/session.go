@@ -8,6 +8,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/refusal"
+	sessions "github.com/dodona-project/dodona/host/session"
 )
 
 // Times are the figures that ownership and sessions go by. They are the same on every
@@ -156,7 +157,7 @@ func Report(s *statev1.WorkerSnapshots, have, next *statev1.WorkerRuntime) (repl
 		return false, refusal.New(refusal.Precondition, "this session rejected snapshot %d and must accept a later one before reporting", s.RefusedVersion)
 	}
 	if have.GetSessionId() == next.SessionId {
-		if replay, err := fence("report_sequence", have.Sequence, have.Digest, next.Sequence, next.Digest); replay || err != nil {
+		if replay, err := sessions.CheckSequence("report_sequence", have.Sequence, have.Digest, next.Sequence, next.Digest); replay || err != nil {
 			return replay, err
 		}
 	}
@@ -175,24 +176,10 @@ func Report(s *statev1.WorkerSnapshots, have, next *statev1.WorkerRuntime) (repl
 // whether it is a replay.
 func Outcomes(have *statev1.WorkerOutcomes, session string, sequence uint64, digest []byte) (replay bool, err error) {
 	if have.SessionId == session {
-		if replay, err := fence("sequence", have.Sequence, have.Digest, sequence, digest); replay || err != nil {
+		if replay, err := sessions.CheckSequence("sequence", have.Sequence, have.Digest, sequence, digest); replay || err != nil {
 			return replay, err
 		}
 	}
 	have.SessionId, have.Sequence, have.Digest = session, sequence, digest
 	return false, nil
-}
-
-// fence compares a sequence with the last accepted one of a session: it rises, gaps
-// allowed; the same with the same content is a replay.
-func fence(field string, have uint64, digest []byte, sequence uint64, content []byte) (replay bool, err error) {
-	switch {
-	case sequence < have:
-		return false, refusal.New(refusal.Aborted, "%s is %d: this session has already sent %d", field, sequence, have)
-	case sequence > have:
-		return false, nil
-	case bytes.Equal(digest, content):
-		return true, nil
-	}
-	return false, refusal.New(refusal.AlreadyExists, "%s %d was already sent with different content; a retry must be identical", field, sequence)
 }

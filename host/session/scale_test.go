@@ -1,0 +1,85 @@
+package session_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/storemeter"
+	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// distant adds latency to every update.
+type distant struct{ store.Store }
+
+func (d distant) Update(ctx context.Context, durability store.Durability, fn func(store.Tx) error) error {
+	time.Sleep(beat / 2)
+	return d.Store.Update(ctx, durability, fn)
+}
+
+// A sweep that outlasts half a lease is not a pause, and needs few sequential commits.
+func TestSweepOfManyServices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const services = 640
+		r := newRig(t, distant{openStore(t)})
+		defer r.stop()
+		var wg sync.WaitGroup
+		for i := range services {
+			wg.Go(func() {
+				if _, err := r.reg.Register(t.Context(), session.Registration{Scope: fmt.Sprint("s", i), ID: "e", Payload: &donav1.EndpointHeartbeat{}}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(ttl + 12*beat/2)
+		expired, freezes := r.counted("dona_session_leases_ended_total")["expired"], r.counted("dona_session_freezes_total")
+		if expired != services || len(freezes) > 0 {
+			t.Errorf("%v of %d leases expired in the time of 12 commits; freezes: %v", expired, services, freezes)
+		}
+	})
+}
+
+func TestHeartbeatsShareTransactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		meter := &storemeter.Store{Store: openStore(t)}
+		r := newRig(t, meter)
+		defer r.stop()
+		streams := r.registerMany(300)
+		round := func() []error {
+			time.Sleep(beat)
+			meter.Updates.Store(0)
+			errs := make([]error, len(streams))
+			var wg sync.WaitGroup
+			for i, s := range streams {
+				wg.Go(func() { errs[i] = s.Beat(t.Context(), session.Report{}, &donav1.EndpointHeartbeat{}) })
+			}
+			wg.Wait()
+			return errs
+		}
+		if err := errors.Join(round()...); err != nil || meter.Updates.Load() != 2 {
+			t.Errorf("%d transactions, want 2 (error: %v)", meter.Updates.Load(), err)
+		}
+
+		before := time.Now()
+		if r.beat(streams[1]); time.Since(before) != 0 {
+			t.Error("an early heartbeat waited for a batch")
+		}
+
+		if err := meter.Update(t.Context(), store.Soft, func(tx store.Tx) error { return tx.Put("lease/service/checkout/e00", []byte{0xff}) }); err != nil {
+			t.Fatal(err)
+		}
+		if errs := round(); !errors.Is(errs[0], store.ErrDamaged) || errors.Join(errs[1:]...) != nil {
+			t.Errorf("only the corrupt lease should fail: %v", errors.Join(errs...))
+		}
+		if n := r.lease("e02").GetHeartbeats(); n != 2 {
+			t.Errorf("%d heartbeats were stored, want 2", n)
+		}
+	})
+}
