@@ -27,7 +27,6 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/dodona-project/dodona/host/internal/access"
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
 )
 
@@ -196,19 +195,7 @@ func (s *guarded) SendMsg(m any) error {
 	if _, ours := m.(snapshot.Encoded); ours {
 		return s.ServerStream.SendMsg(m)
 	}
-	sent := make(chan error, 1)
-	go func() { sent <- s.ServerStream.SendMsg(m) }()
-	late := time.NewTimer(s.within)
-	defer late.Stop()
-	select {
-	case err := <-sent:
-		return err
-	case <-s.ctx.Done():
-		return s.ctx.Err()
-	case <-late.C:
-		return &refusal.Error{Kind: refusal.Exhausted, Reason: "resume",
-			Text: "the client did not read from this stream for " + s.within.String() + "; reopen it to resume"}
-	}
+	return snapshot.Send(s.ctx, s.ServerStream, m, s.within)
 }
 
 func (s *guarded) Context() context.Context { return s.ctx }

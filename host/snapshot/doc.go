@@ -1,6 +1,7 @@
-// Package snapshot publishes versioned snapshots to the watchers of both planes:
+// Package snapshot publishes versioned snapshots to the watchers of services:
 // it notices that a name's head record moved, has the plane build the snapshot,
-// encodes it once and hands the same bytes to everyone.
+// encodes it once and hands the same bytes to everyone. Egress workers receive
+// private snapshots from host/pool and share only [Send].
 //
 // The data flow, in order:
 //
@@ -9,7 +10,7 @@
 //	             ─▶ Subscription.Next (newest wins; Source.Delta once a base)
 //	             ─▶ Serve ─▶ Codec ─▶ wire
 //
-// host/api drives it: one [Feeds] per plane and process, [Feeds.Subscribe] and
+// host/api drives it: one [Feeds] per process, [Feeds.Subscribe] and
 // [Feeds.Serve] in the handler of a watch, [Codec] in the server's options. The
 // plane supplies a [Source].
 //

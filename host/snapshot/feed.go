@@ -142,6 +142,7 @@ func (fd *feed) step(ctx context.Context, p *pace, hurry bool) (wait time.Time, 
 			return time.Time{}, nil
 		case head.Urgent <= have && !hurry:
 			now := time.Now()
+			p.observe(head.Version, now)
 			if at := p.due(now); at.After(now) {
 				if early = head.Removed > have && p.mayHurry(); !early {
 					return at, nil

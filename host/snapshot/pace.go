@@ -39,6 +39,46 @@ type pace struct {
 	last   time.Time // of the last publication; zero before the first
 	held   bool      // something has waited since then
 	early  int       // removals that did not wait, since the last quiet
+	burst  burst
+}
+
+const (
+	burstGaps    = 3 // a silence of so many average gaps ends a burst
+	burstFlushes = 4 // limits the extra publications of a burst that keeps resuming
+)
+
+// burst is a run of changes that are less than the longest window apart.
+type burst struct {
+	version     uint64
+	first, last time.Time
+	gaps        int
+	flushes     int
+}
+
+// observe notes the newest version.
+func (p *pace) observe(version uint64, now time.Time) {
+	switch b := &p.burst; {
+	case version == b.version:
+	case now.Sub(b.last) >= p.rule.Max:
+		*b = burst{version: version, first: now, last: now}
+	default:
+		b.version, b.last = version, now
+		b.gaps++
+	}
+}
+
+// flushAt shortens a wait until the end of the window to the end of the burst, after
+// which there is nothing left to coalesce.
+func (p *pace) flushAt(windowEnd time.Time) time.Time {
+	b := &p.burst
+	if b.gaps == 0 || b.flushes >= burstFlushes {
+		return windowEnd
+	}
+	silence := max(p.rule.First/2, burstGaps*b.last.Sub(b.first)/time.Duration(b.gaps))
+	if end := b.last.Add(silence); end.Before(windowEnd) {
+		return end
+	}
+	return windowEnd
 }
 
 // due is the earliest time at which a change that is known at now goes out.
@@ -48,7 +88,10 @@ func (p *pace) due(now time.Time) time.Time {
 	}
 	if at := p.last.Add(p.window); at.After(now) {
 		p.held = true
-		return at
+		if at = p.flushAt(at); at.After(now) {
+			return at
+		}
+		p.burst.flushes++
 	}
 	return now
 }

@@ -68,7 +68,7 @@ func TestCoalescing(t *testing.T) {
 	}{
 		{"one change goes out at once", func(change func(bool)) { change(false) }, "0:+1"},
 		{"windows double up to 450 ms", func(change func(bool)) { every(time.Millisecond, 2000, change) },
-			"0:+1 20:+20 60:+40 140:+80 300:+160 620:+320 1070:+450 1520:+450 1970:+450 2420:+29"},
+			"0:+1 20:+20 60:+40 140:+80 300:+160 620:+320 1070:+450 1520:+450 1970:+450 2008:+29"},
 		{"a change after its window goes out at once", func(change func(bool)) { every(700*time.Millisecond, 4, change) }, "0:+1 699:+1 1399:+1 2099:+1"},
 		{"changes that come by themselves open no long windows", func(change func(bool)) {
 			every(time.Millisecond, 1000, change) // to the longest window
@@ -80,14 +80,20 @@ func TestCoalescing(t *testing.T) {
 			change(false)
 			time.Sleep(10 * time.Millisecond)
 			change(false)
-		}, "0:+1 20:+20 60:+40 140:+80 300:+160 620:+320 1070:+379 1599:+1 1629:+1 2229:+1 2249:+1"},
+		}, "0:+1 20:+20 60:+40 140:+80 300:+160 620:+320 1008:+379 1599:+1 1629:+1 2229:+1 2249:+1"},
 		{"changes twice as fast as the longest window are held", func(change func(bool)) { every(225*time.Millisecond, 12, change) },
 			"0:+1 224:+1 449:+1 674:+1 899:+1 1219:+1 1669:+2 2119:+2 2569:+2"},
 		{"windows go back after 2 s of quiet", func(change func(bool)) {
 			every(time.Millisecond, 100, change)
 			time.Sleep(2050 * time.Millisecond)
 			every(time.Millisecond, 30, change)
-		}, "0:+1 20:+20 60:+40 140:+39 2149:+1 2169:+20 2209:+9"},
+		}, "0:+1 20:+20 60:+40 108:+39 2149:+1 2169:+20 2188:+9"},
+		{"a burst that keeps resuming is flushed four times", func(change func(bool)) {
+			for range 8 {
+				every(time.Millisecond, 5, change)
+				time.Sleep(15 * time.Millisecond)
+			}
+		}, "0:+1 13:+4 33:+5 52:+5 72:+5 392:+20"},
 		{"urgent changes skip the wait", func(change func(bool)) {
 			every(time.Millisecond, 200, change)
 			change(true)

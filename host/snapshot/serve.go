@@ -67,27 +67,40 @@ func (f *Feeds) sendFirst(ctx context.Context, stream Sender, frame *Frame) erro
 	return err
 }
 
-// send sends one frame, for at most the send timeout. The stream's own deadline
-// for a send does not exist, so the send runs beside, and is left behind when it
-// is late: the handler's return ends it.
 func (f *Feeds) send(ctx context.Context, stream Sender, frame *Frame) error {
+	err := send(ctx, f.ctx.Done(), stream, frame, f.o.SendTimeout)
+	if err != nil && refusal.Is(err, refusal.Exhausted) {
+		f.metrics.cut.Inc()
+	}
+	return err
+}
+
+// Send sends a message, failing as Exhausted with reason "resume" if the client does not
+// read it within the timeout. gRPC cannot interrupt a send, so after any error the
+// handler must return, which releases it.
+func Send(ctx context.Context, stream Sender, m any, timeout time.Duration) error {
+	return send(ctx, nil, stream, m, timeout)
+}
+
+func send(ctx context.Context, stopping <-chan struct{}, stream Sender, m any, timeout time.Duration) error {
 	sent := make(chan error, 1)
-	go func() { sent <- stream.SendMsg(frame) }()
-	crash.Point("snapshot.while-sending")
-	late := time.NewTimer(f.o.SendTimeout)
+	go func() { sent <- stream.SendMsg(m) }()
+	if _, ok := m.(*Frame); ok {
+		crash.Point("snapshot.while-sending")
+	}
+	late := time.NewTimer(timeout)
 	defer late.Stop()
 	select {
 	case err := <-sent:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-f.ctx.Done():
+	case <-stopping:
 		return closed()
 	case <-late.C:
-		f.metrics.cut.Inc()
 		return &refusal.Error{
 			Kind: refusal.Exhausted, Reason: "resume",
-			Text: "the client has not read from this stream for " + f.o.SendTimeout.String() + "; reconnect with last_version to resume",
+			Text: "the client has not read from this stream for " + timeout.String() + "; reopen it to resume",
 		}
 	}
 }
