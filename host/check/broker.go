@@ -146,8 +146,11 @@ type Broker struct {
 	log     hclog.Logger
 	metrics *metrics
 
+	syncMu  sync.Mutex // serializes sync and guards the next two fields
+	synced  map[group]syncState
+	changes map[string]*store.Changes // by plane
+
 	mu     sync.Mutex
-	synced map[group]uint64 // version of the scope that the tasks were made by
 	alarms map[group]string // as of the last look
 
 	tallies map[group]tallied // of Reducers' scopes
@@ -164,7 +167,7 @@ func New(o Options) *Broker {
 	if o.Window == 0 {
 		o.Window = limits.CheckWindow
 	}
-	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]uint64{}, alarms: map[group]string{}, tallies: map[group]tallied{}}
+	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]syncState{}, alarms: map[group]string{}, tallies: map[group]tallied{}}
 }
 
 // Rules are what the broker checks and judges by.

@@ -207,7 +207,7 @@ func (c *claiming) scope(member string) error {
 		if err := store.Fetch(c.tx, entries, func(id string) string { return place{o.group.plane, o.scope, id}.key() }); err != nil {
 			return err
 		}
-		for _, e := range entries {
+		if err := each(entries, func(e store.Entry) error {
 			task, stays, err := c.lease(o, e.Member)
 			if err != nil {
 				return err
@@ -219,6 +219,9 @@ func (c *claiming) scope(member string) error {
 				passed++
 			}
 			changed = changed || !stays
+			return nil
+		}); err != nil {
+			return err
 		}
 		if len(entries) < want {
 			return nil

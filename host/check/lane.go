@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -43,26 +44,26 @@ func Brake(r Rules, sinceMs int64, targets int, began []int64, now int64) int64 
 }
 
 // observe counts an observation of a Reducer's task and has the plane decide.
-func (b *Broker) observe(tx store.Tx, plane Reducer, p place, t *statev1.Check, o Observation, r Report) (Effect, error) {
+func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p place, t *statev1.Check, o Observation, r Report) (Effect, error) {
 	g, rules := group{p.plane, p.scope}, b.o.Rules.every(t.EveryMs)
 	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP}
 	s.Counts = (o.Result == success || o.Result == failure) && o.IssuedMs >= t.GetHealth().GetIssuedMs()
 	s.Good = o.Result == success
 	s.Reason = reason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})
 	var err error
-	if s.Word, err = b.word(tx, g, t, s); err != nil {
+	if s.Word, err = b.word(tx, margins, g, t, s); err != nil {
 		return Effect{}, err
 	}
 	effect, err := plane.Observe(tx, s)
 	if err == nil && s.Counts && s.Good {
-		err = b.well(tx, g, t, effect, rules, o.AtMs)
+		err = b.well(tx, margins, g, t, effect, rules, o.AtMs)
 	}
 	t.Health = s.Run
 	return effect, err
 }
 
 // well takes tasks out of those that are bad, after a good check.
-func (b *Broker) well(tx store.Tx, g group, t *statev1.Check, e Effect, r Rules, now int64) error {
+func (b *Broker) well(tx store.Tx, margins brakeMargins, g group, t *statev1.Check, e Effect, r Rules, now int64) error {
 	for _, member := range e.Well {
 		if scope, id, ok := strings.Cut(member, "/"); ok {
 			if err := tx.IndexDelete(group{g.plane, scope}.bad(""), id); err != nil {
@@ -79,14 +80,14 @@ func (b *Broker) well(tx store.Tx, g group, t *statev1.Check, e Effect, r Rules,
 		return nil
 	}
 	record, err := loadGroup(tx, g)
-	if err == nil {
-		_, err = b.brake(tx, g, record, t.Lane, r, now)
+	if err == nil && record.Lanes[t.Lane].GetBrakedMs() != 0 { // a success can only release it
+		_, err = b.brake(tx, margins, g, record, t.Lane, r, now)
 	}
 	return err
 }
 
 // word is what a failure counts for now, this one included.
-func (b *Broker) word(tx store.Tx, g group, t *statev1.Check, s Sighting) (Word, error) {
+func (b *Broker) word(tx store.Tx, margins brakeMargins, g group, t *statev1.Check, s Sighting) (Word, error) {
 	w := Word{Now: s.AtMs}
 	if !s.Counts || s.Good {
 		return w, nil
@@ -98,7 +99,7 @@ func (b *Broker) word(tx store.Tx, g group, t *statev1.Check, s Sighting) (Word,
 	if err != nil {
 		return w, err
 	}
-	if w.BrakedMs, err = b.brake(tx, g, record, t.Lane, s.Rules, s.AtMs); err != nil {
+	if w.BrakedMs, err = b.brake(tx, margins, g, record, t.Lane, s.Rules, s.AtMs); err != nil {
 		return w, err
 	}
 	live, err := liveCheckers(tx, s.AtMs)
@@ -118,14 +119,28 @@ func (b *Broker) word(tx store.Tx, g group, t *statev1.Check, s Sighting) (Word,
 	return w, nil
 }
 
+// brakeMargins holds, per lane, how many more observations of one transaction cannot
+// change its brake. It saves scanning all failing targets for each observation.
+type brakeMargins map[string]int
+
 // brake puts a lane's brake on or off, and returns since when it is on.
-func (b *Broker) brake(tx store.Tx, g group, record *statev1.CheckGroup, lane string, r Rules, now int64) (int64, error) {
+func (b *Broker) brake(tx store.Tx, margins brakeMargins, g group, record *statev1.CheckGroup, lane string, r Rules, now int64) (int64, error) {
 	l := record.Lanes[lane]
 	if l == nil {
 		return 0, nil // nobody has counted it yet
 	}
-	bad, err := tx.Scan(g.bad(lane), 0, store.MaxScore, 0)
+	index := g.bad(lane)
+	if margins[index] > 0 {
+		margins[index]--
+		return l.BrakedMs, nil
+	}
+	var from int64
+	if l.BrakedMs == 0 { // only recent failures can engage it
+		from = max(now-r.round().Milliseconds()+1, 0)
+	}
+	bad, err := tx.Scan(index, uint64(from), store.MaxScore, 0)
 	if err != nil {
+		margins[index] = math.MaxInt // this run is discarded; do not request more scans
 		return 0, err
 	}
 	began := make([]int64, len(bad))
@@ -134,6 +149,8 @@ func (b *Broker) brake(tx store.Tx, g group, record *statev1.CheckGroup, lane st
 	}
 	since := Brake(r, l.BrakedMs, int(l.Targets), began, now)
 	if since == l.BrakedMs {
+		half := int(l.Targets) / 2
+		margins[index] = max(half-len(bad), len(bad)-half-1)
 		return since, nil
 	}
 	l.BrakedMs = since
@@ -296,7 +313,7 @@ func (b *Broker) release(tx store.Tx, g group) error {
 			return err
 		}
 		failing += len(bad)
-		if _, err := b.brake(tx, g, record, name, b.o.Rules, tx.Now().UnixMilli()); err != nil {
+		if _, err := b.brake(tx, brakeMargins{}, g, record, name, b.o.Rules, tx.Now().UnixMilli()); err != nil {
 			return err
 		}
 	}

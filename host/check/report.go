@@ -78,8 +78,9 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 			return err
 		}
 		var touched []group
+		margins := brakeMargins{}
 		if err := each(reports, func(r Report) error {
-			moved, reason, err := b.report(tx, checker, r)
+			moved, reason, err := b.report(tx, margins, checker, r)
 			receipts = append(receipts, Receipt{Accepted: reason == "", Reason: reason})
 			for _, g := range moved {
 				if !slices.Contains(touched, g) {
@@ -111,7 +112,7 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 }
 
 // report takes one report. moved are the scopes whose schedule changed.
-func (b *Broker) report(tx store.Tx, checker string, r Report) (moved []group, refused string, err error) {
+func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Report) (moved []group, refused string, err error) {
 	p := place{r.Plane, r.Scope, r.ID}
 	plane := b.o.Planes[p.plane]
 	if plane == nil {
@@ -139,7 +140,7 @@ func (b *Broker) report(tx store.Tx, checker string, r Report) (moved []group, r
 	var next time.Duration
 	bad := false
 	if reducer, ok := plane.(Reducer); ok {
-		effect, err := b.observe(tx, reducer, p, t, o, r)
+		effect, err := b.observe(tx, margins, reducer, p, t, o, r)
 		if err != nil {
 			return nil, "", err
 		}

@@ -19,6 +19,7 @@ import (
 // decides, until ctx ends. It returns nil: a store that fails is logged, counted
 // and tried again.
 func (b *Broker) Run(ctx context.Context) error {
+	b.watchPlanes(ctx)
 	tick := time.NewTicker(min(time.Second, b.o.Rules.Interval/10))
 	defer tick.Stop()
 	var sweep time.Time
