@@ -17,32 +17,23 @@ const connections = 1_000
 // decideMost bounds what one look moves; the next one goes on.
 const decideMost = 4_096
 
-// Allocate shares free proxies out and begins the drains that are due. It looks at all
-// there is as of one revision, and each transaction that moves something looks at that
-// again: what has changed meanwhile is left for the next look.
+// Allocate assigns free proxies and begins the drains that are due. Each transaction
+// validates what it moves; anything that changed meanwhile is left for the next call.
 func (p *Pool) Allocate(ctx context.Context) error {
-	var assign []ownership.Assignment
-	var drain []ownership.Departure
-	err := p.o.Store.View(ctx, func(tx store.ReadTx) error {
-		assign, drain = nil, nil
-		have, err := p.lookUp(tx)
-		if err != nil || have == nil {
-			return err
-		}
-		crews, err := loadCrews(tx)
-		if err != nil || len(crews) == 0 {
-			return err
-		}
-		workers, upstreams, err := p.census(tx, have, crews)
-		if err != nil {
-			return err
-		}
-		assign, drain = ownership.Decide(workers, upstreams, decideMost)
-		return nil
-	})
+	var c *census
+	if err := p.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		c, err = p.readCensus(tx)
+		return err
+	}); err != nil || c == nil {
+		return err
+	}
+	// Read second, so that a proxy whose drain has just ended is not counted as owned.
+	proxies, err := p.inventory.read(ctx)
 	if err != nil {
 		return err
 	}
+	upstreams := c.upstreams(proxies)
+	assign, drain := ownership.Decide(c.workers, upstreams, decideMost)
 	for some := range slices.Chunk(assign, batch) {
 		if err := p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return p.assign(tx, some) }); err != nil {
 			return err
@@ -78,62 +69,72 @@ func compare(a, b string) int {
 	return 0
 }
 
-// census is all that is to be shared out, and among whom.
-func (p *Pool) census(tx store.ReadTx, have *published, crews []*crew) (workers []ownership.Worker, upstreams []ownership.Upstream, err error) {
-	now := tx.Now().UnixMilli()
-	byID := map[string]*ownership.Worker{}
-	workers = make([]ownership.Worker, len(crews))
-	draining := map[string]bool{}
-	for i, c := range crews {
-		workers[i] = p.capacity(have.times, c, now)
-		byID[c.id] = &workers[i]
-		for _, t := range c.drains.Tickets {
-			draining[t.ProxyId] = true
+// census is everything but the proxies that an allocation depends on.
+type census struct {
+	now      int64
+	config   *poolconfig.Config
+	names    []string // of upstreams
+	workers  []ownership.Worker
+	draining map[string]bool // by proxy
+	wants    []*want
+}
+
+// readCensus returns nil if there is no configuration or no worker.
+func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
+	have, err := p.lookUp(tx)
+	if err != nil || have == nil {
+		return nil, err
+	}
+	crews, err := loadCrews(tx)
+	if err != nil || len(crews) == 0 {
+		return nil, err
+	}
+	c := &census{now: tx.Now().UnixMilli(), config: have.config, draining: map[string]bool{}}
+	if c.names, err = upstreamNames(tx, have); err != nil {
+		return nil, err
+	}
+	var queries []store.ScanQuery
+	for _, crew := range crews {
+		queries = append(queries, store.ScanQuery{Index: heldIndex(crew.id), Limit: p.o.MaxCounters})
+	}
+	held, err := store.ScanMany(tx, queries...)
+	if err != nil {
+		return nil, err
+	}
+	for i, crew := range crews {
+		w := p.capacity(have.times, crew, c.now)
+		w.Slots = max(w.Slots-len(held[i]), 0) // expired proxies still appear in its reports
+		c.workers = append(c.workers, w)
+		for _, t := range crew.drains.Tickets {
+			c.draining[t.ProxyId] = true
 		}
 	}
-	names, err := upstreamNames(tx, have)
-	if err != nil {
-		return nil, nil, err
-	}
-	if err := fetchSupply(tx, 0, names...); err != nil {
-		return nil, nil, err
-	}
-	var held []store.ScanQuery
-	for _, c := range crews {
-		held = append(held, store.ScanQuery{Index: heldIndex(c.id), Limit: p.o.MaxCounters})
-	}
-	holding, err := store.ScanMany(tx, held...)
-	if err != nil {
-		return nil, nil, err
-	}
-	short := make([]string, len(names))
-	for i, name := range names {
+	short := make([]string, len(c.names))
+	for i, name := range c.names {
 		short[i] = shortfallKey(name)
 	}
 	if _, err := tx.GetMany(short...); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	wants, err := loadWants(tx, names, now)
-	if err != nil {
-		return nil, nil, err
+	c.wants, err = loadWants(tx, c.names, c.now)
+	return c, err
+}
+
+// upstreams classifies the proxies and subtracts the owned ones from their workers' slots.
+func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
+	byID := map[string]*ownership.Worker{}
+	for i := range c.workers {
+		byID[c.workers[i].ID] = &c.workers[i]
 	}
-	for _, name := range names {
-		configured, ok := have.config.Upstream(name)
+	for _, name := range c.names {
+		configured, ok := c.config.Upstream(name)
 		if !ok { // as if it were disabled
 			configured = &poolconfig.Upstream{Name: name}
 		}
-		u, err := p.supply(tx, configured, draining, byID, wants, now)
-		if err != nil {
-			return nil, nil, err
-		}
-		upstreams = append(upstreams, u)
+		upstreams = append(upstreams, c.supply(configured, proxies[name], byID))
 	}
-	takeFrom(upstreams, wants)
-	// Those that expired and are held, too, may come up in its reports.
-	for i := range workers {
-		workers[i].Slots = max(workers[i].Slots-len(holding[i]), 0)
-	}
-	return workers, upstreams, nil
+	takeFrom(upstreams, c.wants)
+	return upstreams
 }
 
 // capacity is what a worker can take. One that has not reported lately, or refused its
@@ -160,24 +161,16 @@ func (p *Pool) capacity(t ownership.Times, c *crew, now int64) ownership.Worker 
 
 // supply is what there is of one upstream, and takes what workers own of it off what
 // they may still take, and of wants what is free, is being drained or could be.
-func (p *Pool) supply(tx store.ReadTx, u *poolconfig.Upstream, draining map[string]bool, workers map[string]*ownership.Worker, wants []*want, now int64) (ownership.Upstream, error) {
+func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, workers map[string]*ownership.Worker) ownership.Upstream {
 	out := ownership.Upstream{Name: u.Name, Keep: int(u.ExtractReserve), Owned: map[string][]string{}}
-	entries, err := tx.Scan(proxiesIndex(u.Name), 0, store.MaxScore, 0)
-	if err != nil {
-		return out, err
-	}
-	proxies, err := loadProxies(tx, entries)
-	if err != nil {
-		return out, err
-	}
 	for _, proxy := range proxies {
 		switch {
 		case ownership.Free(proxy):
-			if u.Enabled && now < proxy.UsableMs {
+			if u.Enabled && c.now < proxy.UsableMs {
 				out.Free = append(out.Free, proxy.Id)
 			}
 		case proxy.Owner == "":
-		case draining[proxy.Id]:
+		case c.draining[proxy.Id]:
 			out.Draining++
 		default:
 			out.Owned[proxy.Owner] = append(out.Owned[proxy.Owner], proxy.Id)
@@ -186,13 +179,13 @@ func (p *Pool) supply(tx store.ReadTx, u *poolconfig.Upstream, draining map[stri
 			w.Slots = max(w.Slots-1, 0)
 		}
 	}
-	if u.Enabled {
-		keepWanted(&out, proxies, draining, workers, wants)
+	if u.Enabled && len(c.wants) > 0 {
+		keepWanted(&out, proxies, c.draining, workers, c.wants)
 	}
 	if !u.Enabled { // nothing of it moves, but for workers that leave
 		out.Keep = 0
 	}
-	return out, nil
+	return out
 }
 
 // assign gives free proxies to workers that still take some.

@@ -17,8 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// countEvery is how often what the store holds is counted for the gauges: each host reads
-// every proxy for it.
+// countEvery is how often the gauges are updated.
 const countEvery = 15 * time.Second
 
 // Words for what becomes of an extraction.

@@ -90,6 +90,7 @@ type Pool struct {
 	actor     string // of what the host does by itself
 	log       hclog.Logger
 	metrics   *metrics
+	inventory *inventory
 	published atomic.Pointer[published] // read last
 	reading   sync.Mutex                // held by who reads what is published
 	offered   *published                // under reading: was parsed to be published here last
@@ -113,7 +114,7 @@ func New(o Options) *Pool {
 	o.CheckInterval = cmp.Or(o.CheckInterval, checkInterval)
 	o.MaxCounters = cmp.Or(o.MaxCounters, limits.RuntimeCounters)
 	o.Coalesce = cmp.Or(o.Coalesce, coalesce)
-	return &Pool{o: o, actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
+	return &Pool{o: o, inventory: newInventory(o.Store), actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
 }
 
 // wake has proxies shared out at once.
@@ -127,6 +128,7 @@ func (p *Pool) wake() {
 // Run shares proxies out, ends what is over and has plans compiled, until ctx ends. It
 // returns nil: what fails now is tried again.
 func (p *Pool) Run(ctx context.Context) error {
+	p.inventory.watch(ctx)
 	var planner sync.WaitGroup
 	defer planner.Wait()
 	planner.Go(func() { p.plan(ctx) })
@@ -157,8 +159,8 @@ func (p *Pool) Run(ctx context.Context) error {
 		}
 		began := time.Now()
 		p.report("assign proxies", p.Allocate(ctx))
-		// A look reads every proxy, and any change of one is a notice: so that looks take
-		// a twentieth of the time, whatever their number.
+		// Any proxy change triggers a pass over the inventory. Limit the passes to a
+		// twentieth of the time.
 		select {
 		case <-ctx.Done():
 			return nil

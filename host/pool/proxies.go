@@ -262,6 +262,10 @@ func (p *Pool) Workers(ctx context.Context) (*controlplanev1.ListWorkersResponse
 // Availability counts the proxies of each upstream by state.
 func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilityResponse, error) {
 	resp := &controlplanev1.GetAvailabilityResponse{}
+	proxies, err := p.inventory.read(ctx)
+	if err != nil {
+		return resp, err
+	}
 	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
 		resp.Upstreams = nil
 		have, err := p.lookUp(tx)
@@ -270,9 +274,6 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 		}
 		names, err := upstreamNames(tx, have)
 		if err != nil {
-			return err
-		}
-		if err := fetchSupply(tx, 0, names...); err != nil {
 			return err
 		}
 		brakes := make([]bool, len(names))
@@ -287,20 +288,16 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 		}
 		now := tx.Now().UnixMilli()
 		for i, name := range names {
-			entries, err := tx.Scan(proxiesIndex(name), 0, store.MaxScore, 0)
-			if err != nil {
-				return err
-			}
-			proxies, err := loadProxies(tx, entries)
-			if err != nil {
-				return err
-			}
 			out := &controlplanev1.UpstreamAvailability{Upstream: name, ByState: map[string]uint32{}, Brake: brakes[i]}
-			for _, s := range proxies {
-				out.ByState[strings.TrimPrefix(s.State.String(), "STATE_")]++
+			byState := map[controlplanev1.ProxyStatus_State]uint32{}
+			for _, s := range proxies[name] {
+				byState[s.State]++
 				if ownership.Free(s) && now < s.UsableMs {
 					out.UnownedAvailable++
 				}
+			}
+			for state, n := range byState {
+				out.ByState[strings.TrimPrefix(state.String(), "STATE_")] = n
 			}
 			if have != nil {
 				u, ok := have.config.Upstream(name)

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"slices"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
@@ -217,21 +216,6 @@ func loadProxies(tx store.ReadTx, entries []store.Entry) ([]*statev1.ProxyState,
 		all = append(all, p)
 	}
 	return all, nil
-}
-
-// fetchSupply reads all proxies of upstreams that end at from or later, so that scans
-// and loads of each upstream find them there: it takes two round trips, whatever their
-// number.
-func fetchSupply(tx store.ReadTx, from uint64, upstreams ...string) error {
-	queries := make([]store.ScanQuery, len(upstreams))
-	for i, name := range upstreams {
-		queries[i] = store.ScanQuery{Index: proxiesIndex(name), From: from, To: store.MaxScore}
-	}
-	found, err := store.ScanMany(tx, queries...)
-	if err != nil {
-		return err
-	}
-	return store.Fetch(tx, slices.Concat(found...), proxyKey)
 }
 
 // places are the indexes that a proxy is in, and its scores there.

@@ -26,18 +26,9 @@ type Snapshot struct {
 	damage    []string
 }
 
-// item is an endpoint or a flag as it was read. Snapshots share those that did not
-// change between them.
-type item[M proto.Message] struct {
-	id      string
-	version uint64 // of its record
-	message M
-	hash    [digest.Size]byte
-}
-
 // Build makes the snapshot of a service from what the store holds at one
-// revision. previous may be nil; what did not change is taken from it, so a
-// build costs what changed, and one look at each record's version. A service
+// revision. previous may be nil; unchanged items are taken from it, and in a
+// large service only the endpoints in its journal are read. A service
 // that does not exist has the empty snapshot, at version 0.
 //
 // A flag or an endpoint whose record is damaged is as previous has it, and left out
@@ -63,10 +54,18 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := p.readRest(tx, service, next.Config); err != nil {
 		return nil, err
 	}
-	if err := next.readFlags(tx, service, previous); err != nil {
+	var changes changeSet
+	if len(previous.endpoints) >= largeService && len(previous.damage) == 0 {
+		if changes, err = changesSince(tx, service, previous.Config.Version, head.Version); err != nil {
+			return nil, err
+		}
+	}
+	if changes.known && !changes.other {
+		next.flags, next.Config.Flags = previous.flags, previous.Config.Flags
+	} else if err := next.readFlags(tx, service, previous); err != nil {
 		return nil, err
 	}
-	if err := next.readEndpoints(tx, service, previous); err != nil {
+	if err := next.readEndpoints(tx, service, previous, changes); err != nil {
 		return nil, err
 	}
 	failOver(next.Config)
@@ -74,14 +73,16 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	return next, nil
 }
 
-func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snapshot) (err error) {
+func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snapshot, changes changeSet) (err error) {
 	decode := func(key string, rec store.Record) (*donav1.Endpoint, bool, error) {
 		var state statev1.EndpointState
 		err := parse(key, rec.Value, &state)
 		return state.Endpoint, !state.Out, err
 	}
 	key := func(id string) string { return endpointKey(service, id) }
-	s.endpoints, err = readItems(tx, endpointIndex(service), key, previous.endpoints, decode, digest.EndpointItem, s)
+	r := itemReader[*donav1.Endpoint]{index: endpointIndex(service), key: key, decode: decode, hash: digest.EndpointItem}
+	s.endpoints, err = r.read(tx, previous.endpoints, changes)
+	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {
 		return fmt.Errorf("service: endpoints of %s: %w", service, err)
 	}
@@ -91,59 +92,14 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 
 func (s *Snapshot) readFlags(tx store.ReadTx, service string, previous *Snapshot) (err error) {
 	key := func(flag string) string { return flagKey(service, flag) }
-	s.flags, err = readItems(tx, flagIndex(service), key, previous.flags, decodeFlag, digest.FlagItem, s)
+	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decodeFlag, hash: digest.FlagItem}
+	s.flags, err = r.read(tx, previous.flags, changeSet{})
+	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {
 		return fmt.Errorf("service: flags of %s: %w", service, err)
 	}
 	s.Config.Flags = messages(s.flags)
 	return nil
-}
-
-// readItems reads what an index lists, in order of the names' bytes, and takes
-// from before what did not change since. What decode does not show is left out. It
-// adds what it read, and what is damaged, to those of s.
-func readItems[M proto.Message](tx store.ReadTx, index string, key func(id string) string, before []*item[M],
-	decode func(key string, rec store.Record) (m M, shown bool, err error), hash func(M) [digest.Size]byte, s *Snapshot) ([]*item[M], error) {
-	entries, err := tx.Scan(index, 0, 0, 0) // sorts members of one score by bytes
-	if err != nil {
-		return nil, err
-	}
-	keys := make([]string, len(entries))
-	for i, e := range entries {
-		keys[i] = key(e.Member)
-	}
-	records, err := tx.GetMany(keys...)
-	if err != nil {
-		return nil, err
-	}
-	items := make([]*item[M], 0, len(records))
-	for i, rec := range records {
-		if !rec.Exists() {
-			continue
-		}
-		id := entries[i].Member
-		for len(before) > 0 && before[0].id < id {
-			before = before[1:]
-		}
-		had := len(before) > 0 && before[0].id == id
-		if had && before[0].version == rec.Version {
-			items = append(items, before[0])
-			continue
-		}
-		m, shown, err := decode(keys[i], rec)
-		if err != nil {
-			if s.damage = append(s.damage, err.Error()); had {
-				items = append(items, before[0])
-			}
-			continue
-		}
-		if !shown {
-			continue
-		}
-		s.fresh += len(rec.Value)
-		items = append(items, &item[M]{id: id, version: rec.Version, message: m, hash: hash(m)})
-	}
-	return items, nil
 }
 
 func messages[M proto.Message](items []*item[M]) []M {

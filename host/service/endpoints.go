@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"math/bits"
@@ -103,17 +104,17 @@ func (p *Plane) Beat(tx store.Tx, lease *statev1.Lease, payload proto.Message) e
 	if err != nil || version == 0 {
 		return err
 	}
-	next := proto.Clone(&old).(*statev1.EndpointState)
-	next.Draining, next.Failed = beat.Draining || beat.Failed, beat.Failed
-	if beat.Capacity != 0 {
-		next.Capacity = beat.Capacity
+	// Most heartbeats change nothing, so compare before copying the record.
+	reported := statev1.EndpointState{
+		Endpoint: old.Endpoint, RegisteredMs: old.RegisteredMs,
+		Draining: beat.Draining || beat.Failed, Capacity: cmp.Or(beat.Capacity, old.Capacity),
 	}
-	if next.Endpoint.LbWeight, err = p.weigh(tx, lease, next); err != nil {
+	weight, err := p.weigh(tx, lease, &reported)
+	if err != nil || weight == old.Endpoint.LbWeight && reported.Draining == old.Draining && beat.Failed == old.Failed && reported.Capacity == old.Capacity {
 		return err
 	}
-	if proto.Equal(&old, next) {
-		return nil
-	}
+	next := proto.CloneOf(&old)
+	next.Endpoint.LbWeight, next.Draining, next.Failed, next.Capacity = weight, reported.Draining, beat.Failed, reported.Capacity
 	if err := store.Save(tx, key, next); err != nil {
 		return err
 	}
@@ -175,7 +176,7 @@ func endpointBytes(e *donav1.Endpoint) int {
 // endpointChange is what going from one state of an endpoint to another does to
 // the head; nil stands for not being there.
 func endpointChange(from, to *statev1.EndpointState) change {
-	var c change
+	c := change{endpoint: cmp.Or(to, from).Endpoint.GetId()}
 	if from != nil {
 		c.endpoints--
 		c.bytes -= endpointBytes(from.Endpoint)

@@ -103,6 +103,7 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		c := change{configured: true, recount: damaged, bytes: flagBytes(rule)}
 		if version != 0 {
 			c.bytes -= flagBytes(old.Rule)
+			c.urgent = switchesOff(old.Rule, rule)
 		} else {
 			c.flags = 1
 		}
@@ -111,6 +112,14 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		}
 		return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
 	})
+}
+
+// switchesOff reports whether an update is a kill switch: it disables the flag, or
+// removes its percentage or all of its targeting rules.
+func switchesOff(old, next *donav1.FlagRule) bool {
+	return next.Disabled ||
+		old.GetRolloutPercent()+old.GetRolloutFraction() > 0 && next.RolloutPercent+next.RolloutFraction == 0 ||
+		len(old.GetTargeting()) > 0 && len(next.Targeting) == 0
 }
 
 func (p *Plane) deleteFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
@@ -123,7 +132,7 @@ func (p *Plane) deleteFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old
 	if err := forgetExposures(tx, rule.Service, rule.Flag); err != nil {
 		return err
 	}
-	if err := p.touch(tx, rule.Service, change{flags: -1, bytes: -flagBytes(old.Rule), recount: damaged}); err != nil {
+	if err := p.touch(tx, rule.Service, change{urgent: true, flags: -1, bytes: -flagBytes(old.Rule), recount: damaged}); err != nil {
 		return err
 	}
 	return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.delete", Actor: actor, Detail: map[string]string{"flag": rule.Flag}})

@@ -51,25 +51,18 @@ func (p *Plane) Scope(tx store.ReadTx, service string) (check.Scope, error) {
 // Targets lists a service's endpoints that do not drain: those that do are about
 // to go by themselves.
 func (p *Plane) Targets(tx store.ReadTx, service string) ([]check.Target, error) {
-	entries, err := tx.Scan(endpointIndex(service), 0, 0, 0)
+	endpoints, err := p.endpointStates(tx, service)
 	if err != nil {
 		return nil, err
 	}
-	if err := store.Fetch(tx, entries, func(id string) string { return endpointKey(service, id) }); err != nil {
-		return nil, err
-	}
-	targets := make([]check.Target, 0, len(entries))
-	for _, e := range entries {
-		var ep statev1.EndpointState
-		version, damaged, err := loadOld(tx, endpointKey(service, e.Member), &ep)
-		if err != nil {
-			return nil, err
-		}
-		if version == 0 || damaged || ep.Draining {
+	targets := make([]check.Target, 0, len(endpoints))
+	for _, e := range endpoints {
+		ep := e.message
+		if ep.Draining {
 			continue
 		}
 		targets = append(targets, check.Target{
-			ID: e.Member, Address: ep.Endpoint.Address, RegisteredMs: ep.RegisteredMs, Out: ep.Out,
+			ID: e.id, Address: ep.Endpoint.Address, RegisteredMs: ep.RegisteredMs, Out: ep.Out,
 			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region,
 		})
 	}

@@ -34,17 +34,19 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 
-// Plane reads and writes the service plane's records. It holds no state: safe
+// Plane reads and writes the service plane's records. It is safe
 // for concurrent use.
 type Plane struct {
 	store store.Store
 	audit *audit.Log
 	host  string // actor of what the host does by itself
+
+	endpoints *cache[endpointList]
 }
 
 // New returns the plane over a store. hostID names this host in audit entries.
 func New(st store.Store, log *audit.Log, hostID string) *Plane {
-	return &Plane{store: st, audit: log, host: "host:" + hostID}
+	return &Plane{store: st, audit: log, host: "host:" + hostID, endpoints: new(cache[endpointList])}
 }
 
 // servicesIndex lists every service that has a head record.
@@ -72,9 +74,10 @@ func leaseKey(service, endpoint string) string { return "lease/service/" + servi
 // change is one write of a service's head: what it adds to the counts, and
 // whether it may wait for the coalescing window.
 type change struct {
-	urgent     bool // a rollback, quarantine or residency change
-	removal    bool // an endpoint ended or drains
-	arrival    bool // an endpoint starts to serve
+	urgent     bool   // a rollback, kill switch, quarantine or residency change
+	removal    bool   // an endpoint ended or drains
+	arrival    bool   // an endpoint starts to serve
+	endpoint   string // the ID of the endpoint that changed, if any
 	endpoints  int
 	flags      int
 	bytes      int
@@ -120,6 +123,9 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	}
 	if c.endpoints != 0 {
 		head.LastEndpointMs = tx.Now().UnixMilli()
+	}
+	if err := appendJournal(tx, service, version, endpoints, c); err != nil {
+		return err
 	}
 	// Records of their own: their versions tell when, without this transaction
 	// having to know its own revision, which would bind it to one base.
