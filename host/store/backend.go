@@ -128,6 +128,9 @@ type Union struct {
 	// Hard says that a transaction of the batch is hard, even if that one has
 	// written nothing: it may rest on what is not durable yet.
 	Hard bool
+
+	// Reserve means that all of Txs may use the space that the backend keeps in reserve.
+	Reserve bool
 }
 
 // TxWrites is what one transaction writes. It has at least one write.

@@ -15,7 +15,9 @@ type batch struct {
 	union  Union
 	ran    []*call // all calls that took part
 	wrote  []bool  // by ran: is in union.Txs
-	missed bool
+	missed int     // calls that need a fetch
+	eager  bool    // calls fetch for themselves
+	space  spaceChecks
 }
 
 // run brings calls to their end: committed, failed or answered. It returns
@@ -24,12 +26,12 @@ func (e *Engine) run(calls []*call) (rest []*call) {
 	ctx, stop := batchContext(calls)
 	defer stop()
 	var pinned *pinned
-	conflicts := 0
+	conflicts, fetches, missed := 0, 0, 0
 	// One time for all runs between two conflicts: what a transaction asks for by the
 	// time, such as a scan up to now, is what is fetched for its next run.
 	now := e.backend.Now()
 	for len(calls) > 0 {
-		b := &batch{now: now}
+		b := &batch{now: now, eager: fetches >= eagerAfter && missed <= maxEager, union: Union{Reserve: true}}
 		if e.resident != nil {
 			snap, err := e.resident.Snapshot()
 			if err != nil {
@@ -51,7 +53,8 @@ func (e *Engine) run(calls []*call) (rest []*call) {
 		if len(b.ran) == 0 {
 			return rest
 		}
-		if b.missed {
+		if b.missed > 0 {
+			fetches, missed = fetches+1, b.missed
 			answer, err := e.remote.Read(ctx, pinned.wanted())
 			if err != nil {
 				failAll(calls, err)
@@ -72,7 +75,7 @@ func (e *Engine) run(calls []*call) (rest []*call) {
 			failAll(calls, err)
 			return rest
 		case out.Conflict != nil:
-			conflicts++
+			conflicts, fetches = conflicts+1, 0
 			now = e.backend.Now()
 			if pinned != nil {
 				pinned.conflict(out.Conflict)
@@ -109,6 +112,9 @@ func (e *Engine) runOnce(b *batch, calls []*call) (fits int) {
 		if t.reads != nil {
 			t.heads = &b.union.Heads
 		}
+		if b.eager {
+			t.src = &eager{pinned: b.src.(*pinned), ctx: c.ctx, remote: e.remote}
+		}
 		ran := c.runFn(t)
 		if !ran {
 			continue
@@ -117,7 +123,7 @@ func (e *Engine) runOnce(b *batch, calls []*call) (fits int) {
 		b.union.Exact = b.union.Exact || t.exact
 		b.union.Hard = b.union.Hard || c.hard
 		if t.missed {
-			b.missed = true
+			b.missed++
 			b.wrote = append(b.wrote, false)
 			continue
 		}
@@ -125,6 +131,10 @@ func (e *Engine) runOnce(b *batch, calls []*call) (fits int) {
 			c.err = t.failed
 		}
 		writes := c.err == nil && c.panicked == nil && t.own.count > 0
+		if writes {
+			c.err = b.space.admit(e.bounded, c)
+			writes = c.err == nil
+		}
 		if writes && len(b.union.Txs) > 0 && e.full(b.below.count+t.own.count-1, b.below.size+t.own.size-1) {
 			// It runs again with the next union. What it has read stays among
 			// the reads, which costs at most a conflict.
@@ -134,6 +144,7 @@ func (e *Engine) runOnce(b *batch, calls []*call) (fits int) {
 		b.wrote = append(b.wrote, writes)
 		if writes {
 			t.writes.Hard = c.hard
+			b.union.Reserve = b.union.Reserve && mayUseReserve(c.hard, c.priority)
 			b.union.Txs = append(b.union.Txs, t.writes)
 			b.below.take(&t.own)
 		}
@@ -191,10 +202,12 @@ func (e *Engine) finish(b *batch, out Outcome) {
 	}
 }
 
-// failWriters fails the calls that wrote and returns the others.
+// failWriters fails the calls that wrote and returns the others. If the store was
+// full, those that may use its reserve get another attempt on their own.
 func (b *batch) failWriters(err error) (others []*call) {
+	retry := errors.Is(err, ErrFull) && !b.union.Reserve
 	for i, c := range b.ran {
-		if b.wrote[i] {
+		if b.wrote[i] && !(retry && mayUseReserve(c.hard, c.priority)) {
 			c.err = err
 			c.finish()
 		} else {

@@ -161,10 +161,7 @@ func (p *pinned) wanted() *Query {
 // wantedAll is the query for all that was ever missed, to have it anew at one
 // revision.
 func (p *pinned) wantedAll() *Query {
-	p.asked.Records = append(p.asked.Records, p.miss.Records...)
-	p.asked.Heads = append(p.asked.Heads, p.miss.Heads...)
-	p.asked.Scans = append(p.asked.Scans, p.miss.Scans...)
-	p.asked.Logs = append(p.asked.Logs, p.miss.Logs...)
+	p.asked.add(&p.miss)
 	p.miss = Query{}
 	return &p.asked
 }
@@ -230,14 +227,19 @@ func (e *Engine) viewRemote(ctx context.Context, fn func(tx ReadTx) error) (agai
 		return false, err
 	}
 	now := e.backend.Now() // for all runs: what fn asks for by the time is what is fetched
-	for {
+	for fetches := 0; ; fetches++ {
 		p.rev = a.Revision
 		p.forget()
 		p.fill(a)
 		t := &txn{src: p, below: &emptyOverlay, revision: a.Revision, now: now}
+		var ahead *eager
+		if fetches >= eagerAfter {
+			ahead = &eager{pinned: p, ctx: ctx, remote: e.remote}
+			t.src = ahead
+		}
 		err = fn(readOnly{t})
 		t.dead = true
-		if !t.missed {
+		if !t.missed && (ahead == nil || !ahead.used) {
 			if a.Durable != nil {
 				if derr := a.Durable(ctx); derr != nil {
 					return false, derr

@@ -28,23 +28,27 @@ type Options struct {
 // commit in flight is what collects the next one, so there is no timer.
 //
 // There is no goroutine of the engine's own in this: the first caller to arrive
-// leads one batch, its own transaction in it, and hands on to the next.
+// leads one batch and hands on to the next.
 type Engine struct {
 	backend  Backend
 	resident Resident
 	remote   Remote
+	bounded  Bounded
 	opts     Options
 	cache    *cache // of a Remote
 	watches  *watches
 
 	mu       sync.Mutex
 	queue    []*call
+	arrivals uint64
 	leading  bool
 	closed   bool
 	idle     sync.Cond // leading has become false
 	progress time.Time // when the last batch finished, or leading became true
 
-	inside atomic.Int64 // Updates under way
+	inside  atomic.Int64 // Updates under way
+	bulk    atomic.Int64 // those of Bulk priority
+	batches uint64       // used only by the leader
 }
 
 var _ Store = (*Engine)(nil)
@@ -66,6 +70,7 @@ func New(b Backend, o Options) *Engine {
 	}
 	e := &Engine{backend: b, opts: o, watches: newWatches(o.Relist)}
 	e.idle.L = &e.mu
+	e.bounded, _ = b.(Bounded)
 	switch b := b.(type) {
 	case Resident:
 		e.resident = b
@@ -83,6 +88,9 @@ type call struct {
 	ctx  context.Context
 	fn   func(Tx) error
 	hard bool
+
+	priority Priority
+	arrival  uint64
 
 	wake     chan struct{} // finished, promoted to lead, or called to settle
 	promoted bool          // under Engine.mu
@@ -110,14 +118,23 @@ func (e *Engine) Update(ctx context.Context, d Durability, fn func(tx Tx) error)
 			return err
 		}
 	}
+	priority := PriorityOf(ctx)
+	if priority == Bulk {
+		defer e.bulk.Add(-1)
+		if e.bulk.Add(1) > maxBulkPending {
+			return ErrBusy
+		}
+	}
 	e.inside.Add(1)
 	defer e.inside.Add(-1)
-	c := &call{ctx: ctx, fn: fn, hard: d == Hard, wake: make(chan struct{}, 1)}
+	c := &call{ctx: ctx, fn: fn, hard: d == Hard, priority: priority, wake: make(chan struct{}, 1)}
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()
 		return ErrClosed
 	}
+	e.arrivals++
+	c.arrival = e.arrivals
 	e.queue = append(e.queue, c)
 	lead := !e.leading
 	if lead {
@@ -231,7 +248,8 @@ func (e *Engine) lead() {
 	}
 	e.mu.Unlock()
 
-	rest := e.run(batch)
+	n := e.schedule(batch)
+	rest := append(e.run(batch[:n:n]), batch[n:]...)
 	if len(rest) > 0 {
 		batch = batch[:len(batch)-len(rest)]
 		e.mu.Lock()

@@ -59,6 +59,9 @@ func (t *txn) Get(key string) (Record, error) {
 
 func (t *txn) GetMany(keys ...string) ([]Record, error) {
 	records := make([]Record, len(keys))
+	if s, ok := t.src.(*eager); ok && !t.dead {
+		s.prefetch(keys...)
+	}
 	var first error
 	for i, key := range keys {
 		if err := t.check("key", key); err != nil {
