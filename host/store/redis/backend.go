@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,8 +31,9 @@ type backend struct {
 	calls   chan struct{} // one for each call under way
 	seq     atomic.Uint64 // number of the newest commit
 
-	looking sync.Mutex // held while the server is looked at
-	memory  *memory    // under looking
+	looking  sync.Mutex // held while the server is looked at
+	memory   *memory    // under looking
+	replicas int        // under looking: see countReplicas
 
 	mu      sync.Mutex
 	link    *link // nil when there is none that may be used
@@ -41,6 +43,10 @@ type backend struct {
 	lastID  string        // generation of the newest link
 	changed chan struct{} // closed and made anew when link or why changes
 	closed  bool
+
+	// As of the last inspection of a server, also of a foreign one. Under mu.
+	usage      store.Usage
+	durability string
 
 	heard   atomic.Bool // this process hears the notices
 	poked   chan struct{}
@@ -112,7 +118,7 @@ func (b *backend) up(l *link, s *server, sub *redis.PubSub) {
 	if b.o.Replicas > 0 {
 		b.loops.Go(func() { b.confirm(l) })
 	}
-	b.log.Info("the store is available", "server", l.addr, "run_id", l.runID, "generation", s.found.Generation, "revision", s.found.Revision, "durability", l.durability)
+	b.log.Info("the store is available", "server", l.addr, "run_id", l.runID, "generation", s.found.Generation, "revision", s.found.Revision, "durability", b.Info().Durability)
 	b.engine.NotifyAll()
 }
 
@@ -192,10 +198,16 @@ func (b *backend) Info() store.Info {
 	info := store.Info{Backend: "redis", ID: b.lastID, State: "ready", Durability: "not durable: the server is unavailable"}
 	if b.link == nil {
 		info.State = stateOf(b.why.err)
+		if errors.Is(b.why.err, store.ErrForeign) {
+			info.Durability = cmp.Or(b.durability, "not durable: cannot be verified until the store is ready")
+		}
 		return info
 	}
-	info.Durability, info.Kept, info.First = b.link.durability, b.link.kept, b.link.first
-	info.Adoption = b.link.adoption
+	info.Durability, info.Kept, info.First = b.durability, b.link.kept, b.link.first
+	info.Adoption, info.Usage = b.link.adoption, b.usage
+	if err := b.usage.Admit(store.Hard, store.Normal, remedy); err != nil {
+		info.State = err.Error()
+	}
 	if n := b.link.online.Load(); n < int64(b.o.Replicas) {
 		info.State = fmt.Sprintf("durable writes are rejected: they require %d replicas, %d are connected; reads and best-effort writes still work", b.o.Replicas, n)
 	}

@@ -551,6 +551,9 @@ func TestReasons(t *testing.T) {
 			return errors.Join(err, again)
 		}))
 		must(t, s.Update(ctx, store.Hard, func(tx store.Tx) error { return tx.Trim("log", 1) }))
+		if names, err := store.LogNames(ctx, s); err != nil || len(names) != 1 || names[0] != "log" {
+			t.Errorf("logs: %q, %v", names, err)
+		}
 	})
 	t.Run("database", func(t *testing.T) {
 		server := redistest.Start(t, redistest.Safe...)

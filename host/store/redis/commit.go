@@ -192,7 +192,7 @@ func (c *commit) done(l *link, base uint64, r reply) *store.Outcome {
 func (c *commit) fill(l *link) {
 	c.args[0] = l.boxed
 	flags := uint32(0)
-	for i, on := range []bool{c.u.Exact, c.b.o.Replicas == 0, c.u.Conflicts >= 2, c.b.heard.Load()} {
+	for i, on := range []bool{c.u.Exact, c.b.o.Replicas == 0, c.u.Conflicts >= 2, c.b.heard.Load(), c.u.Reserve} {
 		if on {
 			flags |= 1 << i
 		}

@@ -10,7 +10,8 @@
 --
 -- ARGV, after the two of the head:
 --  3 numbers of 4 bytes: flags (1 exact, 2 confirmed by being written, 4 claim the
---    next commit on a conflict, 8 the caller hears notices itself), how many
+--    next commit on a conflict, 8 the caller hears notices itself, 16 may exceed
+--    maxmemory), how many
 --    transactions write, the offset of the last hard one (0 = none), how many
 --    records are read, are read and put, heads read, records put, records deleted,
 --    indexes, logs, trims; then of 8 bytes: the number of this commit within the
@@ -78,7 +79,7 @@ end
 if conflict or stale or staleheads then
   if flags % 8 >= 4 then
     local time = call('TIME')
-    call('HSET', meta, 'claim', struct.pack('>I8', time[1] * 1000000 + time[2] + 20000) .. field)
+    force('claim', struct.pack('>I8', time[1] * 1000000 + time[2] + 20000) .. field)
   end
   return {'CONFLICT', revision, hard, confirmed, clock, stale or {}, staleheads or {}}
 end
@@ -107,8 +108,9 @@ if lasthard > 0 then
   if flags % 4 >= 2 then confirmed = hard end
 end
 if told > clock then clock = told end
-call('HSET', meta, 'state', struct.pack('>c56I8I8I8I8I8', whose, base + txs, hard, confirmed, clock, skew),
-  field, struct.pack('>I8I8I8I8', seq, seq, base, clock))
+local state = struct.pack('>c56I8I8I8I8I8', whose, base + txs, hard, confirmed, clock, skew)
+local fence = struct.pack('>I8I8I8I8', seq, seq, base, clock)
+if flags >= 16 then force('state', state, field, fence) else call('HSET', meta, 'state', state, field, fence) end
 if claimed then call('HDEL', meta, 'claim') end
 
 if nputs == 1 then
@@ -153,5 +155,5 @@ for i = 0, nlogs - 1 do
 end
 for i = 0, ntrims - 1 do call('XTRIM', KEYS[firsttrim + i], 'MINID', ARGV[arg + i] .. '-0') end
 -- Where nobody else listens, nothing is sent: a process would only wake itself.
-if h[4] or flags < 8 and call('PUBSUB', 'NUMSUB', ARGV[4])[2] > 0 then call('PUBLISH', ARGV[4], ARGV[5]) end
+if h[4] or flags % 16 < 8 and call('PUBSUB', 'NUMSUB', ARGV[4])[2] > 0 then call('PUBLISH', ARGV[4], ARGV[5]) end
 return struct.pack('>I8I8I8I8', base, hard, confirmed, clock)

@@ -133,7 +133,7 @@ func (s *sentinels) find(ctx context.Context) (place, error) {
 	for i, addr := range s.o.Target.Addrs {
 		wg.Go(func() {
 			a := &answers[i]
-			client, err := s.client(addr, "", "store.redis.sentinel_password_file", s.o.Target.SentinelPasswordFile)
+			client, err := s.client(addr, s.o.Target.SentinelUser, "store.redis.sentinel_password_file", s.o.Target.SentinelPasswordFile)
 			if err != nil {
 				a.err = err
 				return
@@ -142,10 +142,10 @@ func (s *sentinels) find(ctx context.Context) (place, error) {
 			_ = client.Process(ctx, cmd)
 			master, err := cmd.Result()
 			if err != nil {
-				a.err = fmt.Errorf("sentinel %s: %w", addr, explain(err))
+				a.err = fmt.Errorf("sentinel %s: %w", addr, explainSentinel(err))
 				return
 			}
-			a.addr = redisAddr(master["ip"], master["port"])
+			a.addr = net.JoinHostPort(master["ip"], master["port"])
 			a.epoch, _ = strconv.ParseInt(master["config-epoch"], 10, 64)
 			if a.replicas, err = strconv.Atoi(master["num-slaves"]); err != nil {
 				a.replicas = -1
@@ -168,12 +168,12 @@ func (s *sentinels) find(ctx context.Context) (place, error) {
 	return best.place, nil
 }
 
-func redisAddr(host, port string) string {
-	addr, err := address(host, port)
-	if err != nil {
-		return host + ":" + port
+// explainSentinel is explain with the settings that apply to Sentinels.
+func explainSentinel(err error) error {
+	if f, _ := faultOf(err); f.prefix == "NOAUTH" || f.prefix == "WRONGPASS" {
+		return fmt.Errorf("%w: the Sentinel rejected the login; check store.redis.sentinel_user and store.redis.sentinel_password_file (%w)", store.ErrUnavailable, err)
 	}
-	return addr
+	return explain(err)
 }
 
 // nodes asks the nodes of a Cluster, one after another, who has our slot.

@@ -32,13 +32,12 @@ type link struct {
 	epoch  uint64
 	client *redis.Client
 
-	durability string // see store.Info; under backend.mu, as all up to online
-	durable    bool   // nothing is lost at a crash of the server
-	kept       uint64 // see store.Info, as first
-	first      uint64
-	adoption   *store.Adoption
-	online     atomic.Int64  // replicas that are connected
-	confirmed  atomic.Uint64 // newest hard revision known to be confirmed
+	durable   bool   // nothing is lost at a crash of the server; under backend.mu
+	kept      uint64 // see store.Info, as first
+	first     uint64
+	adoption  *store.Adoption
+	online    atomic.Int64  // replicas that are connected
+	confirmed atomic.Uint64 // newest hard revision known to be confirmed
 
 	attended atomic.Bool // see backend.attend
 
@@ -107,6 +106,9 @@ type server struct {
 	appendOnly string
 	fsync      string // always, everysec, no; "" = not told
 	eviction   string
+	attached   int  // replicas in any state
+	backlog    bool // a replica was attached within repl-backlog-ttl
+	usage      store.Usage
 	found      found
 }
 
@@ -144,6 +146,9 @@ func (b *backend) inspect(ctx context.Context, c redis.Cmdable) (s server, err e
 		return s, fmt.Errorf("%w: the server is a replica, not the master", store.ErrUnavailable)
 	}
 	s.replicas = replicasOf(replication.Val())
+	s.attached, _ = strconv.Atoi(infoField(replication.Val(), "connected_slaves"))
+	s.backlog = infoField(replication.Val(), "repl_backlog_active") == "1"
+	s.usage = usageOf(memory.Val())
 	return s, s.settings(config, memory, persistence)
 }
 
@@ -282,10 +287,37 @@ func (b *backend) inspectData(ctx context.Context, c redis.Cmdable) (f found, er
 	return f, nil
 }
 
+// assess publishes an inspected server's usage and durability. It reports whether the
+// server also keeps soft writes through any fault. The caller holds looking.
+func (b *backend) assess(p place, s *server) (durable bool) {
+	if b.o.Target.Kind == Standalone {
+		p.replicas = b.countReplicas(s)
+	}
+	words, durable := b.o.durability(p, s)
+	b.mu.Lock()
+	changed := b.durability != "" && b.durability != words
+	b.durability, b.usage = words, s.usage
+	b.mu.Unlock()
+	if changed {
+		b.log.Warn("the server's durability has changed", "durability", words)
+	}
+	return durable
+}
+
+// countReplicas estimates the failover candidates behind a single address. A replica
+// that has lost its connection can still be promoted, so the last one counts for as
+// long as the server keeps a backlog for it.
+func (b *backend) countReplicas(s *server) int {
+	if s.attached > 0 || !s.backlog {
+		b.replicas = s.attached
+	}
+	return b.replicas
+}
+
 // durability says in words what a hard write is worth on this server.
 func (o *Options) durability(p place, s *server) (words string, durable bool) {
 	const not = "not durable: "
-	alone := o.Target.Kind == Standalone
+	alone := o.Target.Kind == Standalone && p.replicas == 0 && o.Replicas == 0
 	also := "" // a master that is back before it was replaced is what its replicas copy
 	if !alone {
 		also = " (on all replicas too, if it restarts before a failover)"
@@ -304,7 +336,14 @@ func (o *Options) durability(p place, s *server) (words string, durable bool) {
 	case o.Replicas == 0:
 		return not + "store.redis.replicas is 0, so writes do not wait for a replica and a failover can lose them", false
 	case p.replicas > o.Replicas:
-		return not + fmt.Sprintf("writes wait for %d of %d replicas (store.redis.replicas), so a failover to another replica can lose them", o.Replicas, p.replicas), false
+		words = not + fmt.Sprintf("writes wait for %d of %d replicas (store.redis.replicas), so a failover to another replica can lose them", o.Replicas, p.replicas)
+		if down := p.replicas - s.attached; down > 0 {
+			words += fmt.Sprintf("; %d of them disconnected", down)
+			if o.Target.Kind == Sentinel {
+				words += ": if removed for good, run SENTINEL RESET " + o.Target.Master + " on each Sentinel"
+			}
+		}
+		return words, false
 	case p.replicas < 0:
 		return not + "cannot be verified: the number of replicas is unknown", false
 	}

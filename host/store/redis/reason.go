@@ -87,7 +87,10 @@ func explain(err error) error {
 func tlsTrouble(err error) string {
 	var cert *tls.CertificateVerificationError
 	var header tls.RecordHeaderError
+	var alert *net.OpError
 	switch {
+	case errors.As(err, &alert) && alert.Op == "remote error":
+		return "the server rejected the TLS handshake; if it requires a client certificate, check store.redis.cert_file and store.redis.key_file"
 	case errors.As(err, &cert):
 		return "the server's certificate failed verification; check store.redis.ca_file and store.redis.server_name"
 	case errors.As(err, &header):

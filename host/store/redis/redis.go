@@ -24,6 +24,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -172,8 +174,9 @@ func (s *Store) LogNames(ctx context.Context) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := b.call(func(ctx context.Context) (err error) {
-		names, err = l.client.HKeys(ctx, b.keys.heads).Result()
+	if err := b.call(func(ctx context.Context) error {
+		heads, err := l.client.HGetAll(ctx, b.keys.heads).Result() // existing ACLs do not allow HKEYS
+		names = slices.Collect(maps.Keys(heads))
 		return err
 	}); err != nil {
 		return nil, explain(err)

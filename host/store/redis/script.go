@@ -16,6 +16,8 @@ import (
 var (
 	//go:embed head.lua
 	headSource string
+	//go:embed force.lua
+	forceSource string
 	//go:embed clock.lua
 	clockSource string
 	//go:embed commit.lua
@@ -31,12 +33,12 @@ var (
 	//go:embed install.lua
 	installSource string
 
-	commitScript  = redis.NewScript(headSource + commitSource)
+	commitScript  = redis.NewScript(headSource + forceSource + commitSource)
 	readScript    = redis.NewScript(headSource + clockSource + readSource)
-	settleScript  = redis.NewScript(headSource + clockSource + settleSource)
-	markScript    = redis.NewScript(headSource + clockSource + markSource)
-	attendScript  = redis.NewScript(headSource + attendSource)
-	installScript = redis.NewScript(installSource)
+	settleScript  = redis.NewScript(headSource + clockSource + forceSource + settleSource)
+	markScript    = redis.NewScript(headSource + clockSource + forceSource + markSource)
+	attendScript  = redis.NewScript(headSource + forceSource + attendSource)
+	installScript = redis.NewScript(forceSource + installSource)
 )
 
 // keys names what is ours on the server. All keys carry the same tag, so that a

@@ -1,11 +1,14 @@
 package redis
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/dodona-project/dodona/internal/secretfile"
 )
 
 // maxSecret is more than any password; a file above it is another file.
@@ -32,10 +35,7 @@ func readSecret(key, name string) (string, error) {
 	if !info.Mode().IsRegular() || info.Size() > maxSecret {
 		return "", refuse("%s must be a regular file containing a password of at most %d bytes", name, maxSecret)
 	}
-	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return "", refuse("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", name, mode, name)
-	}
-	text, err := os.ReadFile(name)
+	text, err := secretfile.Read(name, maxSecret)
 	if err != nil {
 		return "", refuse("%w", err)
 	}
@@ -52,6 +52,12 @@ func (t *Target) tls() (*tls.Config, error) {
 		return nil, nil
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName}
+	if t.CertFile != "" {
+		if _, err := t.clientCertificate(nil); err != nil {
+			return nil, err
+		}
+		c.GetClientCertificate = t.clientCertificate
+	}
 	if t.CAFile == "" {
 		return c, nil
 	}
@@ -64,4 +70,23 @@ func (t *Target) tls() (*tls.Config, error) {
 		return nil, fmt.Errorf("store.redis.ca_file: %s contains no PEM certificate", t.CAFile)
 	}
 	return c, nil
+}
+
+// clientCertificate reads the files for each handshake, so that they can be rotated.
+func (t *Target) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	const maxPEM = 1 << 20
+	cert, err := secretfile.ReadPublic(t.CertFile, maxPEM)
+	if err != nil {
+		return nil, fmt.Errorf("store.redis.cert_file: %w", err)
+	}
+	key, err := secretfile.Read(t.KeyFile, maxPEM)
+	if err != nil {
+		return nil, fmt.Errorf("store.redis.key_file: %w", err)
+	}
+	const bom = "\ufeff"
+	pair, err := tls.X509KeyPair(bytes.TrimPrefix(cert, []byte(bom)), bytes.TrimPrefix(key, []byte(bom)))
+	if err != nil {
+		return nil, fmt.Errorf("store.redis.cert_file: cannot use %s with the key %s: %w", t.CertFile, t.KeyFile, err)
+	}
+	return &pair, nil
 }

@@ -98,18 +98,14 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 			p = now
 		}
 	}
-	words, durable := b.o.durability(p, &s)
+	durable := b.assess(p, &s)
 	l.online.Store(s.replicas)
 	b.mu.Lock()
-	changed := words != l.durability
-	l.durability, l.durable = words, durable
+	l.durable = durable
 	if b.link == l {
 		b.seen = b.seen.observe(s.found, durable)
 	}
 	b.mu.Unlock()
-	if changed {
-		b.log.Warn("the server's durability has changed", "durability", words)
-	}
 	b.attend(l)
 	// For the clock; and to have confirmed what somebody left unconfirmed.
 	q := &store.Query{}
@@ -155,6 +151,7 @@ func (b *backend) connect(ctx context.Context) error {
 		}
 		switch v {
 		case foreign:
+			b.assess(p, &s)
 			b.miss(ctx, c, before, &s)
 			return foreignError(text)
 		case create:
@@ -239,7 +236,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	if err != nil {
 		return err
 	}
-	l.durability, l.durable = b.o.durability(p, s)
+	l.durable = b.assess(p, s)
 	l.kept, l.first, l.adoption = s.found.Kept, s.found.First, s.found.Adoption
 	l.online.Store(s.replicas)
 	before := b.seenNow()

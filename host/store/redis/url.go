@@ -29,10 +29,12 @@ type Target struct {
 	TLS     bool
 	Cluster string // hosts of one name share their data: the tag of all keys
 
-	PasswordFile         string // mode 0600; read again for each connection
+	PasswordFile         string // read again for each connection
 	SentinelPasswordFile string // as PasswordFile, for the Sentinels
 	CAFile               string // TLS: who vouches for the server; empty: the system's
 	ServerName           string // TLS: the name in the server's certificate; empty: the address
+	CertFile, KeyFile    string // TLS: the client certificate; read again for each connection
+	SentinelUser         string // ACL user on the Sentinels; empty: the default user
 }
 
 const urlForms = "redis://[user@]host[:port][/db], redis+sentinel://[user@]host:port,host:port/master[/db] or redis+cluster://[user@]host:port,host:port; rediss for TLS"
@@ -149,6 +151,16 @@ func (t *Target) Check() error {
 		return errors.New("store.redis.ca_file: requires TLS; use rediss:// in store")
 	case !t.TLS && t.ServerName != "":
 		return errors.New("store.redis.server_name: requires TLS; use rediss:// in store")
+	case t.CertFile != "" && t.KeyFile == "":
+		return errors.New("store.redis.key_file: is required with store.redis.cert_file")
+	case t.CertFile == "" && t.KeyFile != "":
+		return errors.New("store.redis.cert_file: is required with store.redis.key_file")
+	case !t.TLS && t.CertFile != "":
+		return errors.New("store.redis.cert_file: requires TLS; use rediss:// in store")
+	case t.SentinelUser != "" && t.Kind != Sentinel:
+		return errors.New("store.redis.sentinel_user: is set, but store is not a Sentinel URL")
+	case t.SentinelUser != "" && t.SentinelPasswordFile == "":
+		return errors.New("store.redis.sentinel_password_file: is required with store.redis.sentinel_user")
 	case t.User != "" && t.PasswordFile == "":
 		return fmt.Errorf("store.redis.password_file: is required because the store URL specifies the user %.64q", t.User)
 	case t.SentinelPasswordFile != "" && t.Kind != Sentinel:

@@ -48,6 +48,12 @@ func Start(t testing.TB, settings ...string) *Server {
 	return start(t, "redis-server", nil, settings...)
 }
 
+// StartProgram is Start for another program, such as valkey-server or redis-sentinel.
+func StartProgram(t testing.TB, program string, settings ...string) *Server {
+	t.Helper()
+	return start(t, program, nil, settings...)
+}
+
 // start starts a process, in a network if there is one.
 func start(t testing.TB, program string, n *Network, settings ...string) *Server {
 	t.Helper()
@@ -90,10 +96,10 @@ func (s *Server) Port() string {
 func (s *Server) run() bool {
 	s.t.Helper()
 	conf := filepath.Join(s.Dir, "redis.conf")
-	if _, err := os.Stat(conf); err != nil || s.program != "redis-sentinel" {
+	if _, err := os.Stat(conf); err != nil || !strings.HasSuffix(s.program, "-sentinel") {
 		var text strings.Builder
 		fmt.Fprintf(&text, "port %s\nbind 127.0.0.1\ndir %s\nlogfile %s\ndaemonize no\n", s.Port(), s.Dir, filepath.Join(s.Dir, "log"))
-		if s.program == "redis-server" {
+		if !strings.HasSuffix(s.program, "-sentinel") {
 			text.WriteString("save \"\"\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 0\nrepl-ping-replica-period 1\n")
 		}
 		for i := 0; i+1 < len(s.settings); i += 2 {
