@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -38,7 +40,7 @@ func Prepare(dir string) error {
 	if !info.IsDir() {
 		return refuse("data directory %s is not a directory", dir)
 	}
-	if mode := info.Mode().Perm(); mode&0o077 != 0 {
+	if mode := info.Mode().Perm(); mode&0o077 != 0 && !groupVolume(dir, info) {
 		return refuse("data directory %s has mode %04o but must be accessible only to its owner: chmod 700 %s", dir, mode, dir)
 	}
 	return nil
@@ -53,10 +55,23 @@ func CheckFile(path string) error {
 	if !info.Mode().IsRegular() {
 		return refuse("%s is not a regular file", path)
 	}
-	if mode := info.Mode().Perm(); mode&0o077 != 0 {
+	if mode := info.Mode().Perm(); mode&0o007 != 0 || mode&0o070 != 0 && !groupVolume(filepath.Dir(path), info) {
 		return refuse("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", path, mode, path)
 	}
 	return nil
+}
+
+// groupVolume reports whether dir is set up as Kubernetes does for fsGroup: setgid, not
+// world-writable, and owned by a group of this process that also owns entry. The
+// kubelet restores group access at every mount, so chmod would not help.
+func groupVolume(dir string, entry fs.FileInfo) bool {
+	info, err := os.Stat(dir)
+	if err != nil || info.Mode()&fs.ModeSetgid == 0 || info.Mode().Perm()&0o072 != 0o070 {
+		return false
+	}
+	gid := info.Sys().(*syscall.Stat_t).Gid
+	groups, _ := os.Getgroups()
+	return entry.Sys().(*syscall.Stat_t).Gid == gid && slices.Contains(append(groups, os.Getegid()), int(gid))
 }
 
 // WriteFile replaces a file of the host's own, which only its owner may read, as one

@@ -127,3 +127,22 @@ func TestLock(t *testing.T) {
 	_, err = Lock(dir, 0)
 	refused(t, "a lock that others may write", err, "chmod 600")
 }
+
+func TestFSGroupVolume(t *testing.T) {
+	dir := t.TempDir()
+	chmod := func(mode os.FileMode) {
+		if err := os.Chmod(dir, mode|os.ModeSetgid); err != nil {
+			t.Fatal(err)
+		}
+	}
+	chmod(0o775)
+	file := filepath.Join(dir, "store.db")
+	write(t, file, 0o660)
+	if err := errors.Join(Prepare(dir), CheckFile(file)); err != nil {
+		t.Error(err)
+	}
+	write(t, file, 0o664)
+	refused(t, "a world-readable file", CheckFile(file), "chmod 600")
+	chmod(0o777)
+	refused(t, "a world-writable volume", Prepare(dir), "chmod 700")
+}
