@@ -26,6 +26,7 @@ const flushDirty = 4096
 // the others.
 type backend struct {
 	disk   disk
+	space  *space
 	clock  *clock
 	log    hclog.Logger
 	fatal  func(error)
@@ -43,6 +44,7 @@ type backend struct {
 	inflight *ticket   // of the flush under way
 	failed   error     // writes are refused: ErrFull, ErrReadOnly
 	closed   error     // all is refused
+	corrupt  error     // found by verifyLogs; the next flush closes the store
 	flushing bool      // somebody makes a flush, or nobody may any more
 	idle     sync.Cond // flushing has become false
 
@@ -51,9 +53,10 @@ type backend struct {
 	expected int
 	took     time.Duration
 
-	wake    chan struct{}
-	closing chan struct{}
-	stopped chan struct{}
+	wake     chan struct{}
+	closing  chan struct{}
+	stopped  chan struct{}
+	checking sync.WaitGroup // verifyLogs
 }
 
 // ticket is one flush and those who wait for it.
@@ -98,11 +101,14 @@ func (b *backend) Info() store.Info {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	info := b.info
+	info.Usage = b.space.usage()
 	switch {
 	case b.closed != nil:
 		info.State = b.closed.Error()
 	case b.failed != nil:
 		info.State = b.failed.Error() + "; writes are rejected until this is fixed, reads still work"
+	case info.Usage.Space == store.SpaceFull:
+		info.State = info.Usage.Admit(store.Hard, store.Normal, remedy).Error()
 	default:
 		info.State = "ready"
 	}

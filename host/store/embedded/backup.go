@@ -1,8 +1,8 @@
 package embedded
 
 import (
+	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/dodona-project/dodona/host/internal/backup"
 	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
@@ -19,11 +20,86 @@ const restoreGap = 1 << 32
 
 var errInMemory = errors.New("store: an in-memory store cannot be backed up")
 
+// markOffset is where the padding of a backup's two meta pages announces the archive
+// that follows the last page, so that its loss is detected. bbolt ignores both.
+const markOffset = 512
+
+// backup copies the store first: a segment is written before its entries are trimmed,
+// so the archive then has all that the copy lacks.
 func (f *file) backup(w io.Writer) error {
-	return f.db.View(func(tx *bbolt.Tx) error {
-		_, err := tx.WriteTo(w)
+	if err := f.db.View(func(tx *bbolt.Tx) error {
+		_, err := tx.WriteTo(&marker{w: w, page: f.db.Info().PageSize})
 		return err
-	})
+	}); err != nil {
+		return err
+	}
+	return backup.Write(w, f.dir)
+}
+
+// marker marks the first two pages that pass through it.
+type marker struct {
+	w    io.Writer
+	page int
+	head []byte
+}
+
+func (m *marker) Write(p []byte) (int, error) {
+	if len(m.head) >= 2*m.page {
+		return m.w.Write(p)
+	}
+	if m.head = append(m.head, p...); len(m.head) < 2*m.page {
+		return len(p), nil
+	}
+	copy(m.head[markOffset:], backup.Magic)
+	copy(m.head[m.page+markOffset:], backup.Magic)
+	_, err := m.w.Write(m.head)
+	return len(p), err
+}
+
+// BackupInfo describes the contents of a backup.
+type BackupInfo struct {
+	Store        bool // false for an archive-only backup
+	Archive      bool // false for a copy of store.db or a backup by an older host
+	ArchiveFiles int
+}
+
+// InspectBackup verifies a backup's audit archive. [ReadFile] verifies its store.
+func InspectBackup(path string) (BackupInfo, error) {
+	if err := datadir.CheckFile(path); err != nil {
+		return BackupInfo{}, err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return BackupInfo{}, err
+	}
+	defer f.Close()
+	info, _, err := inspect(f)
+	if err != nil {
+		return info, refuse("%s: %w", path, err)
+	}
+	return info, nil
+}
+
+// inspect also returns what follows the store's pages.
+func inspect(f *os.File) (info BackupInfo, tail *io.SectionReader, err error) {
+	stat, err := f.Stat()
+	if err != nil {
+		return info, nil, err
+	}
+	var end int64
+	if info.Archive = backup.HasMagic(f, 0); !info.Archive {
+		v, err := newVerifier(f)
+		if err != nil {
+			return info, nil, err
+		}
+		info.Store, end = true, int64(v.pages)*int64(v.page)
+		info.Archive = backup.HasMagic(f, end) || backup.HasMagic(f, markOffset) && backup.HasMagic(f, int64(v.page)+markOffset)
+	}
+	tail = io.NewSectionReader(f, end, stat.Size()-end)
+	if info.Archive {
+		info.ArchiveFiles, err = backup.Verify(tail)
+	}
+	return info, tail, err
 }
 
 // Restore makes dir a store with the content of a backup. The backup is verified
@@ -33,61 +109,74 @@ func (f *file) backup(w io.Writer) error {
 // those of the one that the backup was made of, unless that one has gone on for
 // more than 2^32 of them.
 func Restore(dir string, backup io.Reader) error {
+	_, err := RestoreBackup(dir, backup)
+	return err
+}
+
+// RestoreBackup is Restore that also reports what the backup contained. An archive-only
+// backup adds its files to dir and leaves any store there unchanged.
+func RestoreBackup(dir string, r io.Reader) (info BackupInfo, err error) {
 	if err := datadir.Prepare(dir); err != nil {
-		return err
+		return info, err
 	}
 	unlock, err := datadir.Lock(dir, Options{}.withDefaults().LockTimeout)
 	if err != nil {
-		return err
+		return info, err
 	}
 	defer unlock()
-	path := filepath.Join(dir, dataName)
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		if err != nil {
-			return fmt.Errorf("store: restore: %w", err)
+	path, in := filepath.Join(dir, dataName), bufio.NewReader(r)
+	if start, _ := in.Peek(len(backup.Magic)); string(start) != backup.Magic {
+		if _, err := os.Lstat(path); err == nil {
+			return info, refuse("%s exists; move it elsewhere before restoring a backup", path)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return info, err
 		}
-		return refuse("%s exists; move it elsewhere before restoring a backup", path)
 	}
-	fresh := filepath.Join(dir, freshName)
-	defer os.Remove(fresh) // is not there any more when all went well
-	if err := copyTo(fresh, backup); err != nil {
-		return fmt.Errorf("store: restore: %w", err)
+	fresh, err := os.OpenFile(filepath.Join(dir, freshName), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+	if err != nil {
+		return info, err
 	}
-	if err := verify(fresh); err != nil {
+	defer os.Remove(fresh.Name()) // already renamed on success
+	defer fresh.Close()
+	if _, err := io.Copy(fresh, in); err != nil {
+		return info, err
+	}
+	info, tail, err := inspect(fresh)
+	if err != nil {
+		return info, refuse("backup: %w", err)
+	}
+	if !info.Store {
+		return info, backup.Extract(tail, dir)
+	}
+	if err := restoreStore(dir, fresh, tail, info.Archive); err != nil {
+		return info, err
+	}
+	if err := os.Rename(fresh.Name(), path); err != nil {
+		return info, err
+	}
+	return info, syncDir(dir)
+}
+
+// restoreStore turns a copy of a backup into a store. It extracts nothing until the
+// whole backup is verified.
+func restoreStore(dir string, fresh *os.File, tail *io.SectionReader, archive bool) error {
+	if err := verify(fresh.Name()); err != nil {
 		return refuse("backup: %w", err)
 	}
-	f, st, err := load(fresh)
+	f, st, err := load(fresh.Name())
 	if err != nil {
 		return refuse("backup: %w", err)
+	}
+	defer f.db.Close()
+	if archive {
+		if err := backup.Extract(tail, dir); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(fresh.Truncate(f.size()), fresh.Sync()); err != nil {
+		return err
 	}
 	st.revision = f.head.reserved + restoreGap
 	_, err = f.write(st, newDirty(), st.revision, f.head.clock)
-	if cerr := f.db.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
-		err = os.Rename(fresh, path)
-	}
-	if err == nil {
-		err = syncDir(dir)
-	}
-	if err != nil {
-		return fmt.Errorf("store: restore: %w", err)
-	}
-	return nil
-}
-
-func copyTo(path string, r io.Reader) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, r)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
 	return err
 }

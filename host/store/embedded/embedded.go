@@ -11,7 +11,8 @@
 // [Open] verifies the whole file and refuses, with [store.ErrRefused], what it
 // cannot vouch for: a locked or loosely protected directory, damage, other
 // programs' files, newer formats. It never puts a fresh store in place of an
-// existing file. When an fsync fails, the store closes itself and tells
+// existing file. After a clean shutdown, long logs are verified in the background
+// instead. When that or an fsync fails, the store closes itself and tells
 // [Options].Fatal; when the disk is full or read-only, writes fail with
 // [store.ErrFull] or [store.ErrReadOnly] while reads go on, and work again by
 // themselves. Writes that could not reach such a disk are taken back, and with
@@ -103,6 +104,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	b := &backend{
 		disk:     f,
+		space:    f.space,
 		clock:    newClock(o.Clock, f.head.clock),
 		cur:      st,
 		issued:   st.revision,
@@ -112,6 +114,10 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := run(b, o)
 	s.file = f
+	if check := f.logCheck; check != nil {
+		f.logCheck = nil
+		b.checking.Go(func() { b.verifyLogs(check, f.db.Path()) })
+	}
 	return s, nil
 }
 
@@ -148,7 +154,8 @@ func run(b *backend, o Options) *Store {
 	return &Store{Engine: engine, backend: b}
 }
 
-// Backup writes a copy of the store to w, as of its newest hard commit and
+// Backup writes a copy of the store and the audit archive to w,
+// as of its newest hard commit and
 // without stopping anyone. Put as store.db into a directory of its own, or given
 // to [Restore], it is a store.
 func (s *Store) Backup(w io.Writer) error {

@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -86,15 +87,18 @@ func (b *backend) untilCured() bool {
 func (b *backend) Close() error {
 	close(b.closing)
 	<-b.stopped
+	b.checking.Wait()
 	b.mu.Lock()
-	err := b.closed
-	if err == nil {
-		err = b.failed
-	}
+	err := cmp.Or(b.closed, b.corrupt, b.failed)
 	if b.closed == nil {
 		b.closed = store.ErrClosed
 	}
 	b.mu.Unlock()
+	if f, ok := b.disk.(*file); ok && err == nil {
+		if err := f.saveCheckpoint(); err != nil {
+			b.log.Warn("store: cannot save a checkpoint; the next start verifies the whole file", "error", err)
+		}
+	}
 	if cerr := b.disk.close(); err == nil {
 		err = cerr
 	}

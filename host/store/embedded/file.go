@@ -24,11 +24,16 @@ type file struct {
 	head      head     // as it is on disk
 	persisted *state   // what is on disk; only its records, members and log heads are looked at
 	unlock    func() error
+	space     *space        // nil unless a host runs on the file
+	logCheck  *logCheck     // deferred verification, until Open starts it
 	syncs     atomic.Uint64 // commits that reached the disk, for tests
 }
 
 // growth is the least by which the file is made longer, as bbolt does.
 const growth = 16 << 20
+
+// For estimating how much a commit adds to the file.
+const pageSize, treeDepth = 4096, 6
 
 func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) (heads map[string]logHead, err error) {
 	defer func() {
@@ -69,7 +74,21 @@ func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) 
 	crash.Point("store.after-commit")
 	f.syncs.Add(1)
 	f.head, f.persisted = w.head, target.withoutTail()
+	f.recordPages()
 	return w.heads, nil
+}
+
+// size returns the bytes in all pages, used or free.
+func (f *file) size() (n int64) {
+	_ = f.db.View(func(tx *bbolt.Tx) error { n = tx.Size(); return nil }) // fails only when closed
+	return n
+}
+
+func (f *file) recordPages() {
+	if f.space != nil {
+		stats := f.db.Stats()
+		f.space.setPages(f.size(), int64(stats.FreePageN+stats.PendingPageN)*int64(f.db.Info().PageSize))
+	}
 }
 
 // took tells whether bbolt goes on from a commit that it reported as failed: it
@@ -120,6 +139,7 @@ func classify(err error) error {
 const probeLen = 256 << 10
 
 func (f *file) probe() error {
+	f.space.measure()
 	path := filepath.Join(f.dir, probeName)
 	p, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -130,6 +150,9 @@ func (f *file) probe() error {
 		err = cerr
 	}
 	_ = os.Remove(path)
+	if errors.Is(classify(err), store.ErrFull) && f.space.room() >= probeLen {
+		return nil
+	}
 	return err
 }
 
@@ -192,6 +215,7 @@ func (w *writer) all(changed *dirty) error {
 	}
 	if len(changed.logs) > 0 {
 		w.logs = w.tx.Bucket(bucketLogs)
+		w.logs.FillPercent = 0.9 // logs only grow at their ends
 	}
 	for log := range changed.logs {
 		if err := w.log(log); err != nil {
@@ -241,6 +265,7 @@ func (w *writer) member(key memberKey) error {
 }
 
 func (w *writer) log(log string) error {
+	w.bytes += 4 * treeDepth * pageSize // both ends of the log and their neighbours
 	old, _ := w.from.logs.get(log)
 	now, _ := w.to.logs.get(log)
 	for seq := max(old.last, now.trimmed) + 1; seq <= now.last; seq++ {
@@ -267,8 +292,6 @@ func (w *writer) trim(log string, seq uint64) error {
 		return fmt.Errorf("store: log %s: trim entry %d: %w", log, seq, err)
 	}
 	w.gone(kindLog, sum)
-	const page, depth = 4096, 6
-	w.bytes += depth * page
 	return w.logs.Delete(key)
 }
 
@@ -280,8 +303,11 @@ func (w *writer) put(b *bbolt.Bucket, kind byte, key, rest []byte) error {
 func (w *writer) putSealed(b *bbolt.Bucket, kind byte, key, value []byte, sum uint32) error {
 	w.head.digest += share(kind, sum)
 	w.head.entries++
-	const page, depth = 4096, 6
-	w.bytes += int64(len(key)+len(value)+page-1)/page*page + depth*page
+	if size := int64(len(key) + len(value)); kind == kindLog {
+		w.bytes += 4 * (size + elementSize) // consecutive entries share pages
+	} else {
+		w.bytes += size + (1+treeDepth)*pageSize
+	}
 	return b.Put(key, value)
 }
 

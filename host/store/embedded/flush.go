@@ -111,6 +111,7 @@ func (b *backend) flushLoop() {
 		case <-b.closing:
 			last = true
 		}
+		b.space.measure()
 		refusing := b.take()
 		if !refusing || last {
 			if !b.flush() || last {
@@ -136,6 +137,11 @@ func (b *backend) refusing() bool {
 func (b *backend) flush() bool {
 	b.mu.Lock()
 	if b.closed != nil {
+		b.mu.Unlock()
+		return false
+	}
+	if b.corrupt != nil {
+		b.fail(newTicket(), b.corrupt)
 		b.mu.Unlock()
 		return false
 	}

@@ -12,12 +12,28 @@ import (
 
 // load opens a file whose pages were verified and reads all of it, checking
 // each entry and, by digest and count, that none is missing.
-func load(path string) (*file, *state, error) {
+func load(path string) (*file, *state, error) { return loadWith(path, nil) }
+
+func verifyAndLoad(path string) (*file, *state, error) {
+	if err := verify(path); err != nil {
+		return nil, nil, damaged(path, err)
+	}
+	return load(path)
+}
+
+// loadWith takes the logs' ranges and digest from c, if it is not nil.
+func loadWith(path string, c *checkpoint) (*file, *state, error) {
 	db, data, err := openBolt(path)
 	if err != nil {
 		return nil, nil, damaged(path, err)
 	}
 	l := &loader{edit: new(edit), state: newState(), last: make(map[string]uint64), first: make(map[string]uint64)}
+	if c != nil {
+		l.skipLogs, l.digest, l.entries = true, c.Digest, c.Entries
+		for _, r := range c.Logs {
+			l.first[string(r.Name)], l.last[string(r.Name)] = r.First, r.Last
+		}
+	}
 	if err := db.View(l.all); err != nil {
 		_ = db.Close()
 		return nil, nil, damaged(path, err)
@@ -37,6 +53,8 @@ type loader struct {
 	last    map[string]uint64
 	digest  uint64
 	entries uint64
+
+	skipLogs bool
 }
 
 func (l *loader) all(tx *bbolt.Tx) error {
@@ -70,6 +88,9 @@ func (l *loader) all(tx *bbolt.Tx) error {
 		bucket := tx.Bucket(b.name)
 		if bucket == nil {
 			return fmt.Errorf("bucket %s is missing", b.name)
+		}
+		if b.kind == kindLog && l.skipLogs {
+			continue
 		}
 		err := bucket.ForEach(func(key, value []byte) error {
 			rest, sum, err := unseal(b.kind, key, value)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -53,17 +54,23 @@ func openFile(dir string, o Options) (f *file, st *state, err error) {
 	if err := datadir.CheckFile(path); err != nil {
 		return nil, nil, err
 	}
-	if err := verify(path); err != nil {
-		return nil, nil, damaged(path, err)
+	if f, st, err = loadFromCheckpoint(dir); err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			o.Logger.Info("store: ignoring the checkpoint and verifying the whole file", "reason", err)
+		}
+		if f, st, err = verifyAndLoad(path); err != nil {
+			return nil, nil, err
+		}
 	}
-	f, st, err = load(path)
-	if err != nil {
-		return nil, nil, err
-	}
-	f.dir, f.unlock = dir, unlock
+	f.dir, f.unlock, f.space = dir, unlock, newSpace(dir, f.data)
+	f.recordPages()
+	f.space.measure()
 	// From here on revisions of a new block are given out, whatever was.
 	st.revision = f.head.reserved
 	if _, err := f.write(st, newDirty(), f.head.reserved+revisionBlock, f.head.clock); err != nil {
+		if f.logCheck != nil {
+			_ = f.logCheck.pin.Rollback()
+		}
 		_ = f.db.Close()
 		return nil, nil, fmt.Errorf("store: %s: reserve revisions: %w", path, err)
 	}
@@ -86,7 +93,6 @@ func boltOptions() *bbolt.Options {
 		// in each commit, and to be damaged.
 		NoFreelistSync: true,
 		NoGrowSync:     true, // file.grow does it
-		NoStatistics:   true,
 	}
 }
 
@@ -163,6 +169,11 @@ func openBolt(path string) (db *bbolt.DB, data *os.File, err error) {
 		}
 	}()
 	o := boltOptions()
+	if info, err := os.Stat(path); err == nil {
+		// To grow its mapping, bbolt blocks writes until all readers finish, and a backup
+		// or a log check reads for a long time.
+		o.InitialMmapSize = int(min(info.Size()+256<<20, math.MaxInt))
+	}
 	o.OpenFile = func(name string, flag int, mode fs.FileMode) (*os.File, error) {
 		data, err = os.OpenFile(name, flag&^os.O_CREATE, mode)
 		return data, err

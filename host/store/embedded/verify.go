@@ -26,23 +26,57 @@ func verify(path string) error {
 		return err
 	}
 	defer f.Close()
-	info, err := f.Stat()
+	v, err := newVerifier(f)
 	if err != nil {
 		return err
+	}
+	if err := v.tree(v.head.root, nil, nil, 0); err != nil || v.head.freelist == noFreelist {
+		return err
+	}
+	return v.freelist()
+}
+
+// newVerifier checks the meta pages.
+func newVerifier(f *os.File) (*verifier, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
 	}
 	v := &verifier{file: f, size: info.Size(), seen: make(map[uint64]bool)}
 	if v.size == 0 {
-		return fmt.Errorf("is empty")
+		return nil, fmt.Errorf("is empty")
 	}
-	head, err := v.heads()
+	if v.head, err = v.heads(); err != nil {
+		return nil, err
+	}
+	if v.pages = v.head.pages; v.pages > uint64(v.size)/uint64(v.page) {
+		return nil, fmt.Errorf("is truncated: has %d bytes, but its meta page records %d pages of %d bytes", v.size, v.pages, v.page)
+	}
+	return v, nil
+}
+
+// freelist checks that the persisted freelist names only unused pages. A file has one
+// only after a crash while a checkpoint was being saved or loaded.
+func (v *verifier) freelist() error {
+	buf, err := v.read(v.head.freelist)
 	if err != nil {
-		return err
+		return fmt.Errorf("freelist page: %w", err)
 	}
-	if head.pages > uint64(v.size)/uint64(v.page) {
-		return fmt.Errorf("is truncated: has %d bytes, but its meta page records %d pages of %d bytes", v.size, head.pages, v.page)
+	count, ids := uint64(native.Uint16(buf[10:])), buf[pageHeader:]
+	if count == 0xFFFF {
+		count, ids = native.Uint64(ids), ids[8:]
 	}
-	v.pages = head.pages
-	return v.tree(head.root, nil, nil, 0)
+	if native.Uint16(buf[8:]) != flagFreelist || count > uint64(len(ids)/8) {
+		return fmt.Errorf("has a malformed freelist")
+	}
+	for i := range count {
+		id := native.Uint64(ids[8*i:])
+		if id < 2 || id >= v.pages || v.seen[id] {
+			return fmt.Errorf("lists page %d as free, which is in use or out of range", id)
+		}
+		v.seen[id] = true
+	}
+	return nil
 }
 
 // Layout of bbolt's pages, in the byte order of the machine, as bbolt has it.
@@ -52,8 +86,9 @@ const (
 	bucketSize  = 16
 	metaSize    = 64
 
-	flagBranch = 0x01
-	flagLeaf   = 0x02
+	flagBranch   = 0x01
+	flagLeaf     = 0x02
+	flagFreelist = 0x10
 
 	leafBucket = 0x01
 
@@ -72,9 +107,17 @@ type verifier struct {
 	page  int
 	pages uint64
 	seen  map[uint64]bool
+	head  boltHead
+
+	skipLogs bool
+	logs     []byte                        // the entry of the skipped bucket
+	visit    func(key, value []byte) error // optional; called for each entry
 }
 
-type boltHead struct{ root, freelist, pages, txid uint64 }
+type boltHead struct {
+	root, freelist, pages, txid uint64
+	offset                      int64 // in the file
+}
 
 // heads checks both heads and returns the newer.
 func (v *verifier) heads() (boltHead, error) {
@@ -97,6 +140,7 @@ func (v *verifier) heads() (boltHead, error) {
 	if err != nil {
 		return boltHead{}, fmt.Errorf("second meta page: %w", err)
 	}
+	second.offset = int64(v.page)
 	newer, older := first, second
 	if second.txid > first.txid {
 		newer, older = second, first
@@ -105,9 +149,6 @@ func (v *verifier) heads() (boltHead, error) {
 	// first whatever its number is, may replace that one.
 	if gap := newer.txid - older.txid; gap != 1 && gap != 2 {
 		return boltHead{}, fmt.Errorf("has meta pages for non-consecutive commits %d and %d", older.txid, newer.txid)
-	}
-	if newer.freelist != noFreelist {
-		return boltHead{}, fmt.Errorf("has a persisted freelist, which Dodona never writes")
 	}
 	return newer, nil
 }
@@ -225,12 +266,18 @@ func (v *verifier) content(buf []byte, from, to []byte, depth int) error {
 		switch {
 		case flags == flagBranch:
 			children = append(children, child{native.Uint64(e[8:]), key})
+		case native.Uint32(e) == leafBucket && v.skipLogs && bytes.Equal(key, bucketLogs):
+			v.logs = value
 		case native.Uint32(e) == leafBucket && !inline:
 			if err := v.bucket(value); err != nil {
 				return fmt.Errorf("bucket %.64q: %w", key, err)
 			}
 		case native.Uint32(e) != 0:
 			return fmt.Errorf("entry %d has flags %#x", i, native.Uint32(e))
+		case v.visit != nil:
+			if err := v.visit(key, value); err != nil {
+				return err
+			}
 		}
 	}
 	// No more pages than the data need: bbolt frees as many as the page says.
