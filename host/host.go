@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -312,8 +313,8 @@ func (h *Host) Run(ctx context.Context) error {
 		})
 	}
 	loop("sessions", h.sessions.Run)
-	loop("rollouts", h.rollouts.Run)
-	loop("deployments", h.delivery.Run)
+	loop("rollouts", critical(h.rollouts.Run))
+	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)
 	loop("planner", h.planner.Run)
 	loop("checks", h.checks.Run)
@@ -430,7 +431,12 @@ func (h *Host) announce() error {
 	if err != nil {
 		return err
 	}
-	return datadir.WriteFile(filepath.Join(h.config.DataDir, "host.json"), append(text, '\n'))
+	err = datadir.WriteFile(filepath.Join(h.config.DataDir, "host.json"), append(text, '\n'))
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // the store's reserve lets the host run
+		h.log.Warn("cannot write host.json", "error", err)
+		return nil
+	}
+	return err
 }
 
 // withdraw takes back what announce wrote.

@@ -116,7 +116,7 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 	failed := make(chan error, 2)
 	end := func() { _ = h.grpcListener.Close(); _ = h.httpListener.Close() }
 	if h.secured() && h.identity == nil {
-		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; set identity.dir to avoid this")
+		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; if the store is foreign and no host is serving, stop this one and run dona-host adopt")
 	} else {
 		server, err := h.openEdge(h.edge())
 		if err != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/fsck"
+	"github.com/dodona-project/dodona/host/internal/backup"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/store/redis"
@@ -42,6 +44,7 @@ func (h *Host) storeOperations() api.StoreOperations {
 	o := api.StoreOperations{
 		Check: func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, h.store, h.config.TrustDomain) },
 	}
+	o.BackupArchive = func(w io.Writer) error { return backup.Write(w, h.config.DataDir) }
 	switch s := h.store.(type) {
 	case *embedded.Store:
 		o.Backup = s.Backup
@@ -56,9 +59,4 @@ func (h *Host) storeOperations() api.StoreOperations {
 		o.Recorded, o.Others = h.cluster.RecordAdoption, h.cluster.Others
 	}
 	return o
-}
-
-// watchStore registers the store's alarms and metrics.
-func (h *Host) watchStore() {
-	h.alarms.Poll("store", h.waiting)
 }

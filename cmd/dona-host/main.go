@@ -42,7 +42,10 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	if len(args) > 0 && (args[0] == "init" || args[0] == "operator") {
 		return prepare(args[0], args[1:], stdout, stderr)
 	}
-	file, given, done, code := parse(args, environ, stdout, stderr)
+	if len(args) > 0 && args[0] == "adopt" {
+		return adopt(args[1:], environ, stdout, stderr)
+	}
+	file, given, done, code := parse(flag.NewFlagSet("dona-host", flag.ContinueOnError), args, environ, stdout, stderr)
 	if done {
 		return code
 	}
@@ -99,8 +102,7 @@ type interrupt struct{ signal os.Signal }
 func (i interrupt) Error() string { return i.signal.String() }
 
 // parse reads the command line; done means that there is nothing left to run.
-func parse(args, environ []string, stdout, stderr io.Writer) (file string, given map[string]string, done bool, code int) {
-	flags := flag.NewFlagSet("dona-host", flag.ContinueOnError)
+func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer) (file string, given map[string]string, done bool, code int) {
 	flags.SetOutput(io.Discard)
 	version := flags.Bool("version", false, "")
 	flags.StringVar(&file, "config", env(environ, "DONA_CONFIG"), "")
@@ -148,6 +150,7 @@ func usage(w io.Writer) {
 	_, _ = fmt.Fprint(w, "dona-host runs the control plane.\n\n"+
 		"  dona-host --dev              run locally, without configuration\n"+
 		"  dona-host --config FILE\n"+
+		"  dona-host adopt --reason WHY accept a foreign Redis store while the host is stopped; takes the flags below\n"+
 		"  dona-host init DIR           set up a host with mTLS in DIR: CA, operator identity, configuration\n"+
 		"  dona-host operator DIR       issue a new operator identity while the host is stopped\n\n")
 	_, _ = fmt.Fprintf(w, "  --%-22s %s [DONA_CONFIG]\n", "config FILE", "YAML configuration file")

@@ -25,6 +25,8 @@ type StoreOperations struct {
 	Others   func(ctx context.Context) ([]string, error)           // lists the other hosts; nil: the store is not shared
 	Backup   func(w io.Writer) error                               // nil: the store is not the host's own
 	Check    func(ctx context.Context) (fsck.Report, error)
+
+	BackupArchive func(w io.Writer) error // only the archived audit segments
 }
 
 // ErrNothingToAdopt is what StoreOperations.Adopt wraps when the store is not foreign.
@@ -84,12 +86,16 @@ const chunkLen = 256 << 10
 
 // BackupStore sends a copy of the embedded store as of its newest hard commit, while
 // everything goes on. A backup without the digest at its end is not whole.
-func (s *HostAdmin) BackupStore(_ *donav1.BackupStoreRequest, stream donav1.HostAdmin_BackupStoreServer) error {
-	if s.Operate.Backup == nil {
-		return refusal.New(refusal.Precondition, "the store is on Redis; back up the server's append-only directory (appenddirname, after BGREWRITEAOF) instead; see docs/operations.md for the restore procedure")
+func (s *HostAdmin) BackupStore(req *donav1.BackupStoreRequest, stream donav1.HostAdmin_BackupStoreServer) error {
+	write := s.Operate.Backup
+	if req.GetArchiveOnly() {
+		write = s.Operate.BackupArchive
+	}
+	if write == nil {
+		return refusal.New(refusal.Precondition, "the store is on Redis; back up the server's append-only directory (appenddirname, after BGREWRITEAOF) instead, then the audit archive with --archive-only; see docs/operations.md for the restore procedure")
 	}
 	w := &chunkWriter{stream: stream, sum: sha256.New()}
-	if err := s.Operate.Backup(w); err != nil {
+	if err := write(w); err != nil {
 		if w.err != nil {
 			return w.err // the stream's own
 		}

@@ -37,6 +37,7 @@ func setStore(c *Config, v string) error {
 	c.Store, c.Redis = t.String(), t
 	c.Redis.Cluster, c.Redis.PasswordFile, c.Redis.SentinelPasswordFile = old.Cluster, old.PasswordFile, old.SentinelPasswordFile
 	c.Redis.CAFile, c.Redis.ServerName = old.CAFile, old.ServerName
+	c.Redis.CertFile, c.Redis.KeyFile, c.Redis.SentinelUser = old.CertFile, old.KeyFile, old.SentinelUser
 	return nil
 }
 

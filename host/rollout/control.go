@@ -20,6 +20,10 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 	if err := CheckControl(req); err != nil {
 		return nil, err
 	}
+	switch req.GetAction() {
+	case donav1.ControlRolloutRequest_ACTION_PAUSE, donav1.ControlRolloutRequest_ACTION_ABORT, donav1.ControlRolloutRequest_ACTION_ROLLBACK:
+		ctx = store.WithPriority(ctx, store.Critical)
+	}
 	service := req.GetService()
 	var status *donav1.RolloutStatus
 	var event Event

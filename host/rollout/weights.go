@@ -71,6 +71,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		}
 	}
 	var replaced *statev1.Rollout
+	ctx = store.WithPriority(ctx, store.Critical) // without a rollout, this is the way back
 	err := c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
 		if err := c.mustExist(tx, service); err != nil {
 			return err

@@ -73,7 +73,10 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		return err
 	}
 	rule := proto.Clone(req.Rule).(*donav1.FlagRule)
-	rule.Version = 0 // the host's to say
+	rule.Version = 0                 // the host's to say
+	if req.Delete || rule.Disabled { // a kill switch
+		ctx = store.WithPriority(ctx, store.Critical)
+	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		key := flagKey(rule.Service, rule.Flag)
 		var old statev1.FlagState

@@ -23,8 +23,8 @@ import (
 const checkWait = 65 * time.Second
 
 func (a *app) storeCommand() *cobra.Command {
-	return group("store", "Inspect, check, back up, restore and adopt the host's store",
-		a.storeInfoCommand(), a.storeCheckCommand(), a.storeAdoptCommand(), a.storeBackupCommand(), a.storeRestoreCommand())
+	return group("store", "Inspect, check, back up, restore, compact and adopt the host's store",
+		a.storeInfoCommand(), a.storeCheckCommand(), a.storeAdoptCommand(), a.storeBackupCommand(), a.storeRestoreCommand(), a.storeCompactCommand())
 }
 
 func (a *app) storeInfoCommand() *cobra.Command {
@@ -52,7 +52,8 @@ func (a *app) storeAdoptCommand() *cobra.Command {
 		Long: `Accept the contents of a foreign store: a Redis store that lost data or was restored
 from a backup. You must recreate any missing flags, policies and rollouts, so recover
 the data instead if you can. Run this against any one host that shares the store; the
-others follow. The caller and the reason are recorded in the audit log.
+others follow. The caller and the reason are recorded in the audit log. If no host
+accepts connections, stop one and run "dona-host adopt" on its machine.
 
   dona store adopt --reason 'Redis disk failed, no backup available'`,
 		Args: positional(),
@@ -150,13 +151,14 @@ func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 }
 
 func (a *app) storeBackupCommand() *cobra.Command {
-	return &cobra.Command{
+	var archiveOnly bool
+	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the embedded store of a running host",
 		Long: `Back up the embedded store of a running host to a new file. The backup includes the
-latest durable write. The file appears only when it is complete, with mode 0600.
-It does not include the CA key, the attestation key or archived audit segments; copy
-those separately. For Redis, back up the server's append-only directory instead.`,
+latest durable write and the archived audit segments. The file appears only when it is
+complete, with mode 0600. Copy the CA key and the attestation key separately.
+For Redis, back up the server's append-only directory, then use --archive-only.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := os.Lstat(args[0]); err == nil {
@@ -167,7 +169,7 @@ those separately. For Redis, back up the server's append-only directory instead.
 				var digest string
 				var come received
 				if err := a.busy(func() string { return "backup to " + args[0] + ": " + come.String() }, func() (err error) {
-					size, digest, err = c.backup(args[0], &come)
+					size, digest, err = c.backup(args[0], archiveOnly, &come)
 					return err
 				}); err != nil {
 					return err
@@ -179,11 +181,13 @@ those separately. For Redis, back up the server's append-only directory instead.
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&archiveOnly, "archive-only", false, "back up only the host's archived audit segments")
+	return cmd
 }
 
 // backup writes the host's backup beside name and moves it there when it is whole.
 // What comes is written to seen, too.
-func (c *connection) backup(name string, seen io.Writer) (size int64, digest string, err error) {
+func (c *connection) backup(name string, archiveOnly bool, seen io.Writer) (size int64, digest string, err error) {
 	cannot := func(err error) error {
 		return failed("OUTPUT", "cannot write the backup: %v", err)
 	}
@@ -194,7 +198,7 @@ func (c *connection) backup(name string, seen io.Writer) (size int64, digest str
 	defer func() { _ = os.Remove(tmp.Name()) }() // is not there any more when all went well
 	defer func() { _ = tmp.Close() }()
 	sum := sha256.New()
-	if size, digest, err = c.receiveBackup(io.MultiWriter(tmp, sum, seen)); err != nil {
+	if size, digest, err = c.receiveBackup(io.MultiWriter(tmp, sum, seen), archiveOnly); err != nil {
 		var f *failure
 		if errors.As(err, &f) || c.ctx.Err() != nil {
 			return 0, "", err
@@ -216,12 +220,12 @@ func (c *connection) backup(name string, seen io.Writer) (size int64, digest str
 
 // receiveBackup copies the host's backup to w. It gives up when nothing comes for as
 // long as an answer is waited for.
-func (c *connection) receiveBackup(w io.Writer) (size int64, digest string, err error) {
+func (c *connection) receiveBackup(w io.Writer, archiveOnly bool) (size int64, digest string, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	silent := time.AfterFunc(c.timeout, cancel)
 	defer silent.Stop()
-	stream, err := c.admin.BackupStore(ctx, &donav1.BackupStoreRequest{})
+	stream, err := c.admin.BackupStore(ctx, &donav1.BackupStoreRequest{ArchiveOnly: archiveOnly})
 	for err == nil {
 		var chunk *donav1.BackupChunk
 		if chunk, err = stream.Recv(); err != nil {
@@ -261,19 +265,68 @@ so that no version is reused and clients accept the restored state as newer.
   dona store restore backup.db --data-dir /var/lib/dona
 
 For Redis, restore the server's append-only directory, start the server, and run
-"dona store adopt" against one host.`,
+"dona store adopt" against one host. Restoring an --archive-only backup adds its
+segments to DIR and changes nothing else.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dir == "" {
 				return usage("--data-dir is required: specify the host's data directory")
 			}
-			if err := a.busy(saying("restoring "+args[0]), func() error { return restoreOffline(args[0], dir) }); err != nil {
+			var got backupContents
+			if err := a.busy(saying("restoring "+args[0]), func() (err error) {
+				got, err = restoreOffline(args[0], dir)
+				return err
+			}); err != nil {
 				return err
 			}
 			if a.json {
-				return a.object(map[string]any{"file": args[0], "data_dir": dir})
+				return a.object(map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles})
 			}
-			return a.lines(fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")))
+			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
+			if !got.Store {
+				return a.lines(archive)
+			}
+			if !got.Archive {
+				archive = "this backup does not include the audit archive; copy segments/ separately"
+			}
+			return a.lines(fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")), archive)
+		},
+	}
+	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
+	return cmd
+}
+
+// backupContents mirrors embedded.BackupInfo, which does not build on Windows.
+type backupContents struct {
+	Store, Archive bool
+	ArchiveFiles   int
+}
+
+func (a *app) storeCompactCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "compact --data-dir DIR",
+		Short: "Shrink the embedded store of a stopped host",
+		Long: `Rewrite the embedded store of a stopped host without its free pages. The store reuses
+those pages by itself, so compact only to return space to the volume. The volume needs
+room for a copy of the live data. The copy is verified before it replaces store.db.`,
+		Args: positional(),
+		RunE: func(*cobra.Command, []string) error {
+			if dir == "" {
+				return usage("--data-dir is required: specify the host's data directory")
+			}
+			file := filepath.Join(dir, "store.db")
+			var before, after int64
+			if err := a.busy(saying("compacting "+file), func() (err error) {
+				before, after, err = compactOffline(dir)
+				return err
+			}); err != nil {
+				return err
+			}
+			if a.json {
+				return a.object(map[string]any{"data_dir": dir, "bytes_before": before, "bytes_after": after})
+			}
+			return a.lines(fmt.Sprintf("compacted %s from %d to %d bytes", file, before, after))
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")

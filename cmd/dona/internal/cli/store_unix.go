@@ -25,7 +25,10 @@ func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.C
 	if dir != "" {
 		err = embedded.ReadDir(dir, look)
 	} else {
-		err = embedded.ReadFile(file, look)
+		var info embedded.BackupInfo
+		if info, err = embedded.InspectBackup(file); err == nil && info.Store {
+			err = embedded.ReadFile(file, look)
+		}
 	}
 	if err != nil {
 		return nil, storeFailed("check", err)
@@ -37,16 +40,24 @@ func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.C
 	return reply, nil
 }
 
-func restoreOffline(file, dir string) error {
+func restoreOffline(file, dir string) (backupContents, error) {
 	f, err := os.Open(file)
 	if err != nil {
-		return usage("cannot read FILE: %v", err)
+		return backupContents{}, usage("cannot read FILE: %v", err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := embedded.Restore(dir, f); err != nil {
-		return storeFailed("restore", err)
+	info, err := embedded.RestoreBackup(dir, f)
+	if err != nil {
+		return backupContents{}, storeFailed("restore", err)
 	}
-	return nil
+	return backupContents(info), nil
+}
+
+func compactOffline(dir string) (before, after int64, err error) {
+	if before, after, err = embedded.Compact(dir); err != nil {
+		return 0, 0, storeFailed("compact", err)
+	}
+	return before, after, nil
 }
 
 func storeFailed(operation string, err error) error {

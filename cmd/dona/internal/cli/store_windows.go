@@ -12,4 +12,6 @@ func checkOffline(context.Context, string, string, string) (*donav1.CheckStoreRe
 	return nil, errNoHosts
 }
 
-func restoreOffline(string, string) error { return errNoHosts }
+func restoreOffline(string, string) (backupContents, error) { return backupContents{}, errNoHosts }
+
+func compactOffline(string) (before, after int64, err error) { return 0, 0, errNoHosts }

@@ -28,6 +28,11 @@ func (s Style) Host(h *donav1.HostStatus) []string {
 		"state        " + state,
 		"durability   " + durability,
 	}
+	if used, capacity := float64(h.GetStoreUsedBytes())/(1<<20), float64(h.GetStoreCapacityBytes())/(1<<20); capacity > 0 {
+		out = append(out, fmt.Sprintf("usage        %.1f of %.1f MiB (%.0f%%)", used, capacity, 100*used/capacity))
+	} else if used > 0 {
+		out = append(out, fmt.Sprintf("usage        %.1f MiB, no limit", used))
+	}
 	return append(append(out, rows("other hosts", h.GetOtherHosts())...), rows("alarms", h.GetAlarms())...)
 }
 

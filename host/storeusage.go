@@ -1,0 +1,42 @@
+package host
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// watchStore registers the store's alarms and metrics.
+func (h *Host) watchStore() {
+	h.alarms.Poll("store", func() []string { return append(h.waiting(), spaceAlarms(h.store.Info().Usage)...) })
+	gauge := func(name, help string, value func(store.Usage) int64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
+			func() float64 { return float64(value(h.store.Info().Usage)) })
+	}
+	h.metrics.MustRegister(&h.alarms,
+		gauge("dona_store_used_bytes", "Live pages of the embedded store, or the memory that Redis uses.",
+			func(u store.Usage) int64 { return u.Used }),
+		gauge("dona_store_capacity_bytes", "Size that the store can grow to, excluding its reserve. 0 if unlimited or unknown.",
+			func(u store.Usage) int64 { return u.Capacity }),
+		gauge("dona_store_space", "Space level of the store: 0 normal, 1 low, 2 full.",
+			func(u store.Usage) int64 { return int64(u.Space) }))
+}
+
+func spaceAlarms(u store.Usage) []string {
+	size := fmt.Sprintf("%.1f of %.1f MiB", float64(u.Used)/(1<<20), float64(u.Capacity)/(1<<20))
+	switch u.Space {
+	case store.SpaceLow:
+		return []string{"the store is low on space (" + size + "): report details are dropped; add disk space or raise Redis maxmemory"}
+	case store.SpaceFull:
+		return []string{"the store is full (" + size + "): changes other than rollbacks, kill switches and leases are rejected; add disk space or raise Redis maxmemory"}
+	}
+	return nil
+}
+
+// critical lets a loop write to a full or saturated store.
+func critical(run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error { return run(store.WithPriority(ctx, store.Critical)) }
+}
