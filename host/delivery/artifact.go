@@ -33,8 +33,7 @@ func checkArtifact(req *donav1.RegisterArtifactRequest) error {
 		}
 	}
 	if hasUserInfo(req.GetUri()) {
-		// Artifacts are listed and never deleted: no place for a password.
-		return refusal.Field("uri", "must not contain user info: artifacts are stored permanently")
+		return refusal.Field("uri", "must not contain user info: viewers can list artifacts")
 	}
 	if n := len(req.GetLabels()); n > limits.Labels {
 		return refusal.Field("labels", "has %d entries: the limit is %d", n, limits.Labels)
@@ -57,7 +56,7 @@ func hasUserInfo(uri string) bool {
 	return found && strings.Contains(rest, "@")
 }
 
-// RegisterArtifact keeps a build for good, in one durable transaction with its
+// RegisterArtifact records a build, in one durable transaction with its
 // audit entry, and makes the service when it is new. The same version with the
 // same digest again changes nothing and returns what is there. Refusals: Invalid;
 // AlreadyExists when the version has another digest; Exhausted at a limit.
@@ -92,7 +91,7 @@ func (c *Controller) RegisterArtifact(ctx context.Context, actor string, req *do
 		}
 		if _, err := c.count(tx, service, func(t *statev1.Delivery) error {
 			if t.Artifacts >= limits.ArtifactsPerService {
-				return refusal.New(refusal.Exhausted, "service %s has %d artifacts: the limit is %d", service, t.Artifacts, limits.ArtifactsPerService)
+				return refusal.New(refusal.Exhausted, "service %s has %d artifacts: the limit is %d; delete unused ones", service, t.Artifacts, limits.ArtifactsPerService)
 			}
 			t.Artifacts++
 			return nil
@@ -182,8 +181,8 @@ func (c *Controller) CreateRelease(ctx context.Context, actor string, req *donav
 				"%s not found in service %s: register it first", limits.Quote(req.GetArtifactId()), service)}
 		}
 		totals, err := c.count(tx, service, func(t *statev1.Delivery) error {
-			if t.Releases >= limits.ReleasesPerService {
-				return refusal.New(refusal.Exhausted, "service %s has %d releases: the limit is %d", service, t.Releases, limits.ReleasesPerService)
+			if n := t.Releases - t.DeletedReleases; n >= limits.ReleasesPerService {
+				return refusal.New(refusal.Exhausted, "service %s has %d releases: the limit is %d; delete unused ones", service, n, limits.ReleasesPerService)
 			}
 			t.Releases++
 			return nil

@@ -112,6 +112,11 @@ func (c *Controller) Start(ctx context.Context, actor string, req *donav1.StartD
 	var started, replaced *statev1.DeploymentState
 	err = c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
 		replaced = nil
+		if current, err := loadRelease(tx, svc, number); err != nil {
+			return err
+		} else if !proto.Equal(current, release) {
+			return refusal.New(refusal.NotFound, "release %s was deleted", release.GetId())
+		}
 		if started, err = live(tx, svc); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (p *Plane) Collect(ctx context.Context) (removed int, err error) {
 			if err != nil {
 				return err
 			}
-			if past(&head, tx.Now().UnixMilli()) {
+			if now := tx.Now().UnixMilli(); past(&head, now) && now-head.DeletedMs > pastService {
 				candidates = append(candidates, e.Member)
 			}
 		}
@@ -60,12 +60,13 @@ func (p *Plane) collect(tx store.Tx, service string) (bool, error) {
 	if err != nil || version == 0 || !past(&head, tx.Now().UnixMilli()) {
 		return false, err
 	}
-	for _, key := range []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), quarantineKey(service), policyKey(service), planKey(service), planningKey(service)} {
-		if err := tx.Delete(key); err != nil {
-			return false, err
-		}
+	if err := deleteSettings(tx, service); err != nil {
+		return false, err
 	}
-	for _, index := range []string{servicesIndex, probedIndex} {
+	if err := tx.Delete(headKey(service)); err != nil {
+		return false, err
+	}
+	for _, index := range []string{servicesIndex, tombstoneIndex} {
 		if err := tx.IndexDelete(index, service); err != nil {
 			return false, err
 		}

@@ -127,6 +127,13 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	if err := appendJournal(tx, service, version, endpoints, c); err != nil {
 		return err
 	}
+	dropStaleCells(&head, tx.Now().UnixMilli())
+	if head.DeletedMs != 0 && !tombstone(&head) { // created again
+		head.CreatedMs, head.DeletedMs = tx.Now().UnixMilli(), 0
+		if err := tx.IndexDelete(tombstoneIndex, service); err != nil {
+			return err
+		}
+	}
 	// Records of their own: their versions tell when, without this transaction
 	// having to know its own revision, which would bind it to one base.
 	if c.urgent {
@@ -151,6 +158,11 @@ func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) e
 		return err
 	}
 	if list.Count >= limits.Services {
+		if reclaimed, err := p.reclaimTombstone(tx); err != nil {
+			return err
+		} else if reclaimed {
+			return p.create(tx, service, head)
+		}
 		return refusal.New(refusal.Exhausted, "there are %d services: the limit is %d", list.Count, limits.Services)
 	}
 	list.Count++
@@ -171,10 +183,11 @@ func (p *Plane) Head(tx store.ReadTx, service string) (snapshot.Head, error) {
 }
 
 // Exists reports whether the service has ever been named by a flag, a policy or
-// an endpoint and was not collected since.
+// an endpoint and was not deleted or collected since.
 func (p *Plane) Exists(tx store.ReadTx, service string) (bool, error) {
 	rec, err := tx.Get(headKey(service))
-	return rec.Exists(), err
+	var head statev1.ServiceHead
+	return rec.Exists() && (proto.Unmarshal(rec.Value, &head) != nil || !tombstone(&head)), err
 }
 
 // pastService is for how long a service with nothing but past endpoints stays.

@@ -36,6 +36,7 @@ type ServiceHead struct {
 	Cells          []*Cell                `protobuf:"bytes,6,rep,name=cells,proto3" json:"cells,omitempty"`                                            // endpoints that are not draining, by variant and region
 	LastEndpointMs int64                  `protobuf:"varint,7,opt,name=last_endpoint_ms,json=lastEndpointMs,proto3" json:"last_endpoint_ms,omitempty"` // when the last endpoint went; a service with only past endpoints leaves the list after 24 h
 	Configured     bool                   `protobuf:"varint,8,opt,name=configured,proto3" json:"configured,omitempty"`                                 // a flag, policy, sharing rule or rollout names it: it stays in the list
+	DeletedMs      int64                  `protobuf:"varint,9,opt,name=deleted_ms,json=deletedMs,proto3" json:"deleted_ms,omitempty"`                  // set in the tombstone of a deleted service; index services/deleted
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -124,6 +125,13 @@ func (x *ServiceHead) GetConfigured() bool {
 		return x.Configured
 	}
 	return false
+}
+
+func (x *ServiceHead) GetDeletedMs() int64 {
+	if x != nil {
+		return x.DeletedMs
+	}
+	return 0
 }
 
 // services: how many there are. Index services, score 0: their names.
@@ -377,6 +385,7 @@ type Cell struct {
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
 	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
 	Live          uint32                 `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`
+	EmptySinceMs  int64                  `protobuf:"varint,4,opt,name=empty_since_ms,json=emptySinceMs,proto3" json:"empty_since_ms,omitempty"` // store clock; 0 while live > 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -428,6 +437,13 @@ func (x *Cell) GetRegion() string {
 func (x *Cell) GetLive() uint32 {
 	if x != nil {
 		return x.Live
+	}
+	return 0
+}
+
+func (x *Cell) GetEmptySinceMs() int64 {
+	if x != nil {
+		return x.EmptySinceMs
 	}
 	return 0
 }
@@ -1061,7 +1077,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\"\x8f\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\"\xae\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -1073,7 +1089,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x10last_endpoint_ms\x18\a \x01(\x03R\x0elastEndpointMs\x12\x1e\n" +
 	"\n" +
 	"configured\x18\b \x01(\bR\n" +
-	"configured\"#\n" +
+	"configured\x12\x1d\n" +
+	"\n" +
+	"deleted_ms\x18\t \x01(\x03R\tdeletedMs\"#\n" +
 	"\vServiceList\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"\x92\x01\n" +
 	"\rEndpointCalls\x12\x12\n" +
@@ -1090,11 +1108,12 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12%\n" +
 	"\x0econfig_version\x18\x03 \x01(\x04R\rconfigVersion\x12\x18\n" +
 	"\aseconds\x18\x04 \x03(\x03R\aseconds\x12\x16\n" +
-	"\x06counts\x18\x05 \x03(\x04R\x06counts\"L\n" +
+	"\x06counts\x18\x05 \x03(\x04R\x06counts\"r\n" +
 	"\x04Cell\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04live\x18\x03 \x01(\rR\x04live\"\xfe\x02\n" +
+	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xfe\x02\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +

@@ -11,8 +11,8 @@ import (
 )
 
 func (a *app) artifactCommand() *cobra.Command {
-	return group("artifact", "Register and list the builds of a service",
-		a.artifactRegisterCommand(), a.artifactListCommand())
+	return group("artifact", "Register, list and delete the builds of a service",
+		a.artifactRegisterCommand(), a.artifactListCommand(), a.artifactDeleteCommand())
 }
 
 func (a *app) artifactRegisterCommand() *cobra.Command {
@@ -97,8 +97,8 @@ func (a *app) artifactListCommand() *cobra.Command {
 }
 
 func (a *app) releaseCommand() *cobra.Command {
-	return group("release", "Create and list the releases of a service",
-		a.releaseCreateCommand(), a.releaseListCommand())
+	return group("release", "Create, list and delete the releases of a service",
+		a.releaseCreateCommand(), a.releaseListCommand(), a.releaseDeleteCommand())
 }
 
 func (a *app) releaseCreateCommand() *cobra.Command {

@@ -1,0 +1,34 @@
+package rollout
+
+import (
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/internal/purge"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// Forget deletes the rollout record and call statistics of a service that is being
+// deleted. It returns Precondition if a rollout is active.
+func (c *Controller) Forget(tx store.Tx, service string) error {
+	var r statev1.Rollout
+	if err := loadOptional(tx, recordKey(service), &r); err != nil {
+		return err
+	}
+	if phaseOf(r.GetState()).Live() {
+		return refusal.New(refusal.Precondition, "service %s has rollout %s in progress; abort it first", service, r.GetId())
+	}
+	keys := []string{recordKey(service), countsKey(service), openKey(service)}
+	for _, key := range keys {
+		if err := tx.Delete(key); err != nil {
+			return err
+		}
+	}
+	for _, index := range []string{liveIndex, verifyIndex} {
+		if err := tx.IndexDelete(index, service); err != nil {
+			return err
+		}
+	}
+	_, err := purge.Index(tx, windowIndex(service), windowKey(service, ""), 0)
+	return err
+}

@@ -1,0 +1,117 @@
+package service
+
+import (
+	"slices"
+	"time"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/internal/purge"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// A deleted service keeps an empty head, its tombstone, for a day. Without a head there
+// would be no newer version, and clients would keep their last snapshot. Hosts of the
+// first release see a tombstone as a service that is due for collection.
+const tombstoneIndex = "services/deleted" // by time of deletion
+
+// tombstone is false again once any host gives the service an endpoint or a setting.
+func tombstone(head *statev1.ServiceHead) bool {
+	return head.DeletedMs != 0 && !head.Configured && head.LastEndpointMs == 0
+}
+
+// CheckDelete returns NotFound, or Precondition if the service has endpoints. Unless
+// admin is set, it returns Denied for a service with settings that only admins may change.
+func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
+	var head statev1.ServiceHead
+	switch version, err := load(tx, headKey(service), &head); {
+	case err != nil:
+		return err
+	case version == 0 || tombstone(&head):
+		return refusal.New(refusal.NotFound, "service %s not found", service)
+	case head.Endpoints > 0:
+		return refusal.New(refusal.Precondition, "service %s still has registered endpoints (%d); stop them first", service, head.Endpoints)
+	case admin:
+		return nil
+	}
+	policy, err := p.Policy(tx, service)
+	if err != nil {
+		return err
+	}
+	shared, err := p.Shared(tx, service)
+	if err != nil {
+		return err
+	}
+	ingress, err := tx.Scan(ingressIndex(service), 0, 0, 1)
+	if err == nil && (policy.Residency != nil || policy.AuditPerBatch || shared != nil || len(ingress) > 0) {
+		return refusal.New(refusal.Denied, "service %s has residency, audit, ingress or sharing rules; deleting it requires the admin role", service)
+	}
+	return err
+}
+
+// Delete replaces this package's records of a service with a tombstone. The caller runs
+// CheckDelete and writes the audit entry in the same transaction.
+func (p *Plane) Delete(tx store.Tx, service string) error {
+	for index, prefix := range map[string]string{
+		flagIndex(service): flagKey(service, ""), exposureIndex(service): exposureKey(service, ""), ingressIndex(service): IngressPrefix,
+	} {
+		if _, err := purge.Index(tx, index, prefix, 0); err != nil {
+			return err
+		}
+	}
+	if err := deleteSettings(tx, service); err != nil {
+		return err
+	}
+	now := tx.Now().UnixMilli()
+	if err := tx.IndexPut(tombstoneIndex, service, uint64(now)); err != nil {
+		return err
+	}
+	return store.Save(tx, headKey(service), &statev1.ServiceHead{Service: service, CreatedMs: now, DeletedMs: now})
+}
+
+// deleteSettings removes the single records of a service, except its head.
+func deleteSettings(tx store.Tx, service string) error {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, sharedKey} {
+		if err := tx.Delete(key(service)); err != nil {
+			return err
+		}
+	}
+	return tx.IndexDelete(probedIndex, service)
+}
+
+// reclaimTombstone collects the oldest tombstone early, to make room for a new service.
+func (p *Plane) reclaimTombstone(tx store.Tx) (reclaimed bool, err error) {
+	entries, err := tx.Scan(tombstoneIndex, 0, store.MaxScore, limits.Services)
+	if err != nil {
+		return false, err
+	}
+	for _, e := range entries {
+		if reclaimed, err = p.collect(tx, e.Member); reclaimed || ignoreDamage(err) != nil {
+			return reclaimed, err
+		}
+		if err := tx.IndexDelete(tombstoneIndex, e.Member); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// emptyCellTTL is how long reports are accepted for a variant after its last endpoint
+// stops serving. It covers draining and late reports.
+const emptyCellTTL = time.Hour
+
+// dropStaleCells keeps a head from growing with every variant and region it has seen.
+func dropStaleCells(head *statev1.ServiceHead, nowMS int64) {
+	head.Cells = slices.DeleteFunc(head.Cells, func(c *statev1.Cell) bool {
+		if c.Live > 0 {
+			c.EmptySinceMs = 0
+			return false
+		}
+		if c.EmptySinceMs == 0 {
+			c.EmptySinceMs = nowMS
+		}
+		return nowMS-c.EmptySinceMs > emptyCellTTL.Milliseconds()
+	})
+}
