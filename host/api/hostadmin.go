@@ -37,7 +37,7 @@ func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*don
 	info := s.Store.Info()
 	h := &donav1.HostStatus{
 		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: info.State,
-		Alarms: s.Alarms(),
+		Alarms: s.Alarms(), StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
 	}
 	if err := s.fromStore(ctx, h); err != nil && !away(err) {
 		return nil, err

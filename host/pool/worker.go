@@ -157,6 +157,7 @@ var errHard = errors.New("pool: durable write required")
 // transaction; where they are many, the others in transactions that follow while the
 // report is the newest. What fails of those is done at the next report. Refusals: Invalid; Precondition, Aborted, AlreadyExists by the fences.
 func (p *Pool) ReportRuntime(ctx context.Context, actor string, req *controlplanev1.ReportRuntimeRequest) (*controlplanev1.ReportRuntimeResponse, error) {
+	ctx = store.WithPriority(ctx, store.Critical) // renews the worker's lease
 	next := runtimeOf(req)
 	resp := &controlplanev1.ReportRuntimeResponse{}
 	news := false

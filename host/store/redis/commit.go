@@ -438,7 +438,7 @@ func (w *written) order(reads map[string]uint64) (both int) {
 }
 
 // maxMessage bounds a notice; what is longer says that anything may have changed.
-const maxMessage = 32 << 10
+const maxMessage = 512 << 10
 
 // message is the notice of what was written: the process, then each key with its
 // length in 2 bytes before it.
