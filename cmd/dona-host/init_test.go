@@ -268,8 +268,12 @@ func TestInit(t *testing.T) {
 		t.Error("there are no metrics")
 	}
 
-	// While the host runs, nobody else has its store.
-	if out, code := tool(t, nil, name, "operator", dir, "--name", "bob"); code != exitRefused {
+	// While the host runs, an operator can be recovered, but the CA cannot be replaced.
+	if out, code := tool(t, nil, name, "operator", dir, "--name", "bob"); code != exitOK {
+		t.Errorf("recovery exits with %d: %s", code, out)
+	}
+	run(admin, 0, "services", "--identity", filepath.Join(dir, "admin", "bob"))
+	if out, code := tool(t, nil, name, "operator", dir, "--new-authority"); code != exitRefused {
 		t.Errorf("operator beside a running host ends with %d: %s", code, out)
 	}
 	if code := p.signal(syscall.SIGINT); code != exitInterrupted {
@@ -379,6 +383,7 @@ func TestInitBadInput(t *testing.T) {
 	name := binary(t)
 	for _, args := range [][]string{
 		{"--trust-domain", "Prod.Example"}, {"--trust-domain", "../x"}, {"--trust-domain", ""}, {"--name", "../../x"}, {"--name", ""}, {"extra"}, {"--new-authority"},
+		{"--san", "localhost"}, {"--san", "web."}, {"--san", "a.example.org:7602"}, {"--san", "0.0.0.0"}, {"--san", "10.0.0.256"}, {"--join", "keys"}, {"--store", "mysql://db"},
 	} {
 		dir := filepath.Join(t.TempDir(), "new")
 		out, code := tool(t, nil, name, append([]string{"init", dir}, args...)...)

@@ -144,7 +144,7 @@ func TestResolve(t *testing.T) {
 		}
 	}
 	for ref, says := range map[string]string{
-		"file:none": "no such file", "file:acme": "not a regular file", "file:readable": "mode 0640", "file:empty": "single username:password line",
+		"file:none": "no such file", "file:acme": "not a regular file", "file:readable": "mode 0644", "file:empty": "single username:password line",
 		"file:alone": "single username:password line", "file:two": "single username:password line", "file:nameless": "empty username", "file:binary": "UTF-8",
 		"file:long": "256 bytes", "file:huge": "exceeds", "file:out": "escapes", "file:loop": "too many", "file:fifo": "not a regular file",
 		"env:PROXY_POOL_SECRET_B": "not set", "env:PROXY_POOL_SECRET_BAD": "single username:password line", "env:HOME": "not a valid secret reference", planted: "not a valid secret reference",

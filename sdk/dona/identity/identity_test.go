@@ -322,7 +322,7 @@ func TestOnDisk(t *testing.T) {
 		t.Errorf("another's SVID is used: %v", err)
 	}
 	fatal(t, os.Chmod(filepath.Join(dir, svidfile.KeyFile), 0o644))
-	if _, err := identity.NewRotating(ctx, identity.Config{Hosts: h.hosts, Bootstrap: h.first, Dir: dir}); err == nil || !strings.Contains(err.Error(), "0640") {
+	if _, err := identity.NewRotating(ctx, identity.Config{Hosts: h.hosts, Bootstrap: h.first, Dir: dir}); err == nil || !strings.Contains(err.Error(), "0644") {
 		t.Errorf("a key that others can read is used: %v", err)
 	}
 }

@@ -1,0 +1,173 @@
+package identity_test
+
+import (
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/refusal"
+)
+
+const admin = "spiffe://" + domain + "/admin/root"
+
+func enroll(t *testing.T, i *identity.Issuer, req identity.TokenRequest) (identity.ID, *x509.Certificate) {
+	t.Helper()
+	token, err := i.CreateToken(t.Context(), admin, req)
+	fatal(t, err)
+	s, err := i.WithToken(t.Context(), token.Text, identity.Request{CSR: plain(t)})
+	fatal(t, err)
+	return s.ID, issued(t, s)
+}
+
+func TestRevokeAndReinstate(t *testing.T) {
+	ctx, st := t.Context(), memory(t)
+	o := options(t, st)
+	lagging := open(t, o) // a second host that receives no notifications
+	o.Revocations = identity.NewRevocations(o.DataDir, o.Logger)
+	i, list := open(t, o), o.Revocations
+	alice := identity.TokenRequest{Path: "admin/alice"}
+	bystander, bystanderCert := enroll(t, i, identity.TokenRequest{Path: "admin/alice2"})
+
+	const rounds = 3 // within one second, the resolution of certificate times
+	for range rounds {
+		id, stolen := enroll(t, lagging, alice)
+		if list.Revoked(id.String(), stolen) {
+			t.Fatal("a new certificate is revoked")
+		}
+		spare, err := i.CreateToken(ctx, admin, alice)
+		fatal(t, err)
+		hers, err := i.CreateToken(ctx, id.String(), identity.TokenRequest{Path: "admin/other"})
+		fatal(t, err)
+		expectTokens := func(want int) {
+			t.Helper()
+			if got, err := i.ListTokens(ctx); err != nil || len(got.Tokens) != want {
+				t.Fatalf("tokens: %v, %v, want %d", got, err, want)
+			}
+		}
+		expectBlocked := func() {
+			t.Helper()
+			for _, l := range []*identity.Revocations{list, identity.NewRevocations(o.DataDir, o.Logger)} {
+				if !l.Revoked(id.String(), stolen) || l.Revoked(bystander.String(), bystanderCert) {
+					t.Fatal("the list or its cache is wrong")
+				}
+			}
+			_, err := lagging.Renew(ctx, id, identity.Request{CSR: plain(t), Current: stolen})
+			wantRefusal(t, err, refusal.Denied)
+			for _, token := range []*identity.Token{spare, hers} {
+				_, err = lagging.WithToken(ctx, token.Text, identity.Request{CSR: plain(t)})
+				wantRefusal(t, err, refusal.Denied)
+			}
+			expectTokens(0)
+		}
+		expectTokens(2)
+
+		for _, name := range []string{"admin/alice", id.String()} {
+			_, err = i.Revoke(ctx, admin, name, "stolen")
+			fatal(t, err)
+		}
+		expectBlocked()
+		_, err = lagging.CreateToken(ctx, admin, alice)
+		wantRefusal(t, err, refusal.Precondition)
+		all, err := i.ListIdentities(ctx)
+		fatal(t, err)
+		if got := all.Identities; len(got) != 2 || got[0].RevokedBy != admin || got[0].Reason != "stolen" ||
+			got[1].RevokedUnix != 0 || got[1].EnrolledBy != admin || got[1].ExpiresUnix != bystanderCert.NotAfter.Unix() {
+			t.Fatalf("identities: %v", all)
+		}
+
+		_, err = i.Reinstate(ctx, admin, id.String())
+		fatal(t, err)
+		expectBlocked()
+	}
+	for _, kind := range []string{"svid.revoke", "svid.reinstate"} {
+		if got := entries(t, st, kind); len(got) != rounds {
+			t.Errorf("%s entries: %v", kind, got)
+		}
+	}
+}
+
+func TestRevokeForeignID(t *testing.T) {
+	const id = "spiffe://" + domain + "/ns/shop/sa/web"
+	o := options(t, memory(t))
+	i := open(t, o)
+	o.Revocations = identity.NewRevocations(t.TempDir(), o.Logger)
+	follow(t, open(t, o))
+	before, after := &x509.Certificate{NotBefore: time.Now()}, &x509.Certificate{NotBefore: time.Now().Add(time.Hour)}
+	_, err := i.Revoke(t.Context(), admin, id, "")
+	fatal(t, err)
+	waitFor(t, "the other host to reject even a reissued certificate", func() bool { return o.Revocations.Revoked(id, after) })
+	_, err = i.Reinstate(t.Context(), admin, id)
+	fatal(t, err)
+	waitFor(t, "the reinstatement", func() bool { return !o.Revocations.Revoked(id, after) })
+	if !o.Revocations.Revoked(id, before) {
+		t.Error("the old certificate is valid again")
+	}
+}
+
+func TestRevokeBadInput(t *testing.T) {
+	st := memory(t)
+	i := open(t, options(t, st))
+	for _, name := range []string{"", "web", "svc/", "svc/*", "svc/../admin/x", "spiffe://" + domain, "spiffe://other.org/svc/web", admin + "/", admin + strings.Repeat("x", 3000)} {
+		_, err := i.Revoke(t.Context(), admin, name, "")
+		wantRefusal(t, err, refusal.Invalid)
+	}
+	_, err := i.Revoke(t.Context(), admin, "svc/web", strings.Repeat("x", 257))
+	wantRefusal(t, err, refusal.Invalid)
+	_, err = i.Revoke(t.Context(), admin, admin, "")
+	wantRefusal(t, err, refusal.Precondition)
+	_, err = i.Reinstate(t.Context(), admin, "svc/web")
+	wantRefusal(t, err, refusal.NotFound)
+	if got := entries(t, st, "svid.revoke"); len(got) > 0 {
+		t.Errorf("rejected calls were applied: %v", got)
+	}
+}
+
+func TestOperatorLifetime(t *testing.T) {
+	now := time.Now().Truncate(time.Second)
+	o := options(t, memory(t))
+	o.OperatorTTL, o.Wall = 72*time.Hour, func() time.Time { return now }
+	id, cert := enroll(t, open(t, o), identity.TokenRequest{Path: "admin/alice"})
+	_, workload := enroll(t, open(t, o), identity.TokenRequest{Service: "web"})
+	if cert.NotAfter.Sub(now) != o.OperatorTTL || workload.NotAfter.Sub(now) != o.TTL {
+		t.Errorf("the operator expires at %s and the workload at %s", cert.NotAfter, workload.NotAfter)
+	}
+
+	shorter := o
+	shorter.OperatorTTL = time.Hour
+	renewed, err := open(t, shorter).Renew(t.Context(), id, identity.Request{CSR: plain(t), Current: cert})
+	fatal(t, err)
+	if !renewed.Expires.Equal(cert.NotAfter) {
+		t.Errorf("renewal moved the expiry from %s to %s", cert.NotAfter, renewed.Expires)
+	}
+
+	// The store is changed after init, so the new one never saw the certificate.
+	o.Store = options(t, memory(t)).Store
+	moved := open(t, o)
+	_, err = moved.Prepare(t.Context(), admin)
+	fatal(t, err)
+	status, err := moved.Activate(t.Context(), admin)
+	fatal(t, err)
+	if status.OldUntil.Before(cert.NotAfter) {
+		t.Errorf("the old CA can be retired at %s, but an operator needs it until %s", status.OldUntil, cert.NotAfter)
+	}
+	_, err = moved.ForceRetire(t.Context(), admin) // hosts and workloads have not renewed yet
+	wantRefusal(t, err, refusal.Precondition)
+}
+
+func TestOnlyTheHostIsValidForHostNames(t *testing.T) {
+	o := options(t, memory(t))
+	o.HostSANs = []string{"127.0.0.1", "dona.example.org"}
+	i := open(t, o)
+	for _, req := range []identity.TokenRequest{{Service: "localhost"}, {Service: "dona"}, {Path: "admin/dona.example.org"}} {
+		id, cert := enroll(t, i, req)
+		for _, name := range []string{"localhost", "127.0.0.1", "dona.example.org"} {
+			if cert.VerifyHostname(name) == nil {
+				t.Errorf("%s is valid for %s", id, name)
+			}
+		}
+	}
+	_, err := i.CreateToken(t.Context(), admin, identity.TokenRequest{Service: "dona.example.org"})
+	wantRefusal(t, err, refusal.Invalid)
+}
