@@ -29,6 +29,8 @@ type Identity struct {
 	Version    string
 	Digest     string // sha256:<hex> of the file that runs
 	Generation uint64
+
+	mask *mask // nil if the process has no secrets
 }
 
 // Call runs do with a connection to the plugin, when it is ready, with the
@@ -59,7 +61,7 @@ func (h *Host) CallWithin(ctx context.Context, within time.Duration, id ID, in I
 	}
 	defer g.leave()
 	who := Identity{Name: id.Name, Version: g.description.version, Digest: g.file.Digest, Generation: g.number}
-	most := s.deadline()
+	most := s.deadline(within)
 	fair := min(most, fairTime)
 	if within > 0 {
 		most, fair = min(most, within), within
@@ -67,8 +69,15 @@ func (h *Host) CallWithin(ctx context.Context, within time.Duration, id ID, in I
 	cctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	defer g.output.mask.hide(secretsOf(ctx))()
+	defer g.output.mask.hide(inlineSecrets(g.schema(), in.Config))()
+	if g.output.mask.used.Load() {
+		who.mask = g.output.mask
+	}
 	err = h.callIn(ctx, cctx, g, in, method, do, fair*9/10)
 	g.meter.done(method, err, time.Since(began))
+	if err != nil {
+		h.callFailed(id, err)
+	}
 	return who, err
 }
 
@@ -118,8 +127,8 @@ func (h *Host) classify(ctx, cctx context.Context, g *generation, method string,
 	awaitDeadline(cctx, code)
 	late := code == codes.DeadlineExceeded || errors.Is(cctx.Err(), context.DeadlineExceeded)
 	if late && fair && !g.attached() {
-		if n := int(g.missed.Add(1)); n >= g.limits.MissedInRow {
-			g.replace(fmt.Sprintf("missed %d deadlines in a row", n))
+		if n := int(g.missed.Add(1)); n >= g.limits.MissedInRow && g.diagnosing.CompareAndSwap(false, true) {
+			go h.diagnose(g, n)
 		}
 	}
 	switch {
@@ -175,7 +184,9 @@ func (g *generation) death(ctx context.Context, method string, err error) error 
 // call it for everything a plugin answers that they do not accept.
 func (h *Host) Reject(id ID, reason, detail string) *AnswerError {
 	h.metrics.rejected.WithLabelValues(string(id.Kind), id.Name, reason).Inc()
-	return &AnswerError{Plugin: id, Reason: reason, Detail: detail}
+	err := &AnswerError{Plugin: id, Reason: reason, Detail: detail}
+	h.Failed(id, err.Error())
+	return err
 }
 
 // outcome is the label of a call that ended with err.

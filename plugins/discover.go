@@ -112,7 +112,7 @@ func (h *Host) adopt(listed []ID) {
 	}
 	for _, s := range h.all() {
 		if s.origin == SourceFile && !slices.Contains(listed, s.id) {
-			changed = h.forget(s) || changed
+			changed = h.forget(s, false) || changed
 		}
 		if s.origin == SourceBuiltin {
 			s.shadow(slices.Contains(listed, s.id))
@@ -125,7 +125,7 @@ func (h *Host) adopt(listed []ID) {
 
 // fromCatalog makes the supervisor of a plugin that is a file.
 func (h *Host) fromCatalog(id ID) *supervisor {
-	s := newSupervisor(h, id, File{Source: SourceFile}, func() (File, error) { return h.options.Catalog.Find(id) }, h.options.Plugins[id])
+	s := newSupervisor(h, id, File{Source: SourceFile}, func() (File, error) { return h.options.Catalog.Find(id) })
 	s.inspect()
 	return s
 }
@@ -134,7 +134,7 @@ func (h *Host) fromCatalog(id ID) *supervisor {
 func (h *Host) add(s *supervisor) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.stopping() {
+	if h.stopping() || h.plugins[s.id] != nil {
 		return
 	}
 	h.plugins[s.id] = s
@@ -145,13 +145,14 @@ func (h *Host) add(s *supervisor) {
 
 // forget drops a plugin whose file is gone, or says by now which kind it is,
 // unless somebody uses it or the settings want it, and reports whether it did.
-func (h *Host) forget(s *supervisor) bool {
-	_, configured := h.options.Plugins[s.id]
+// A plugin that was removed on purpose is always dropped.
+func (h *Host) forget(s *supervisor, removed bool) bool {
+	_, configured := (*h.settings.Load())[s.id]
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if configured || s.wanted && s.id.Kind != KindUnknown {
+	if s.gone || !removed && (configured || s.wanted && s.id.Kind != KindUnknown) {
 		return false
 	}
 	delete(h.plugins, s.id)

@@ -11,6 +11,10 @@ import (
 var (
 	// ErrUnknown means that there is no such plugin.
 	ErrUnknown = errors.New("no such plugin")
+	// ErrNotInstalled is a Catalog's error for a plugin with neither a pin nor files.
+	// The host stops its process.
+	ErrNotInstalled = errors.New("not installed")
+
 	// ErrAway means that the plugin takes no calls just now: it is starting,
 	// waits for its next start, is quarantined, or the host is stopping.
 	ErrAway = errors.New("plugin is unavailable")

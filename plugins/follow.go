@@ -1,6 +1,7 @@
 package plugins
 
 import (
+	"errors"
 	"time"
 )
 
@@ -15,6 +16,7 @@ const followEvery = time.Second
 type sight struct {
 	path, version, digest string
 	refusal               string // why it would not run; empty = it would
+	removed               bool
 }
 
 func sightOf(f File) sight { return sight{path: f.Path, version: f.Version, digest: f.Digest} }
@@ -22,7 +24,7 @@ func sightOf(f File) sight { return sight{path: f.Path, version: f.Version, dige
 func (s *supervisor) look() sight {
 	file, err := s.host.options.Catalog.Look(s.id)
 	if err != nil {
-		return sight{refusal: clip(err.Error(), 512)}
+		return sight{refusal: clip(err.Error(), 512), removed: errors.Is(err, ErrNotInstalled)}
 	}
 	return sightOf(file)
 }
@@ -64,6 +66,7 @@ func (s *supervisor) follow() {
 	if serving && now == sightOf(s.current.file) {
 		changed = false // what failed in between is not there any more
 	}
+	ran := s.starts > 0
 	busy := s.following || s.state == StateStarting || s.state == StateDraining
 	s.mu.Unlock()
 	switch {
@@ -73,6 +76,13 @@ func (s *supervisor) follow() {
 		if changed {
 			s.reloadFor(now)
 		}
+	case now.removed && ran:
+		s.logger.Info("plugin was removed; stopping it")
+		s.host.forget(s, true)
+		if _, configured := (*s.host.settings.Load())[s.id]; configured {
+			s.host.add(s.host.fromCatalog(s.id))
+		}
+		s.host.notices.notify()
 	case serving:
 		s.remark("will be rejected at its next start: " + now.refusal)
 	default:

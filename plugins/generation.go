@@ -79,6 +79,7 @@ type generation struct {
 	instances   *instances
 	slots       *slots
 	missed      atomic.Int32 // deadlines in a row
+	diagnosing  atomic.Bool
 	health      atomic.Pointer[health]
 	healthy     chan struct{} // one token: health changed
 	recycle     chan string   // one token: why the process has to be replaced
@@ -102,7 +103,10 @@ func start(ctx context.Context, l launch) (*generation, error) {
 	for i := len(l.carry) - 1; i >= 0; i-- {
 		g.instances.get(l.carry[i])
 	}
-	g.output = newOutput(l.logger.With("generation", l.number), l.config.Env, l.dropped)
+	g.output = newOutput(l.logger.With("generation", l.number), nil, l.dropped)
+	for _, secret := range l.config.masked() {
+		g.output.mask.hold(secret)
+	}
 	if err := g.begin(ctx); err != nil {
 		g.discard()
 		return nil, g.explain(err)
@@ -130,7 +134,8 @@ func (g *generation) begin(ctx context.Context) error {
 	if err := g.describe(ctx); err != nil {
 		return err
 	}
-	if pid := g.pid(); pid != 0 {
+	// The exec built-ins are exempt: each of their calls starts a process with pipes.
+	if pid := g.pid(); pid != 0 && g.config.HostEnv[CommandDirEnv] == "" {
 		runner.LimitFiles(pid, uint64(max(256, 4*g.slots.most)))
 	}
 	if err := g.reconfigure(ctx); err != nil {
@@ -229,12 +234,13 @@ func (g *generation) clientConfig(tmp string, catch *connCatcher) *goplugin.Clie
 		RunnerFunc: func(_ hclog.Logger, cmd *exec.Cmd, socketDir string) (goplugin_runner.Runner, error) {
 			p := runner.New(runner.Config{
 				Name: g.id.String(), Path: g.file.Path, Program: g.program, Args: g.file.Args,
-				Env:       runner.Environment(tmp, g.logger.GetLevel().String(), g.config.Env),
+				Env:       runner.Environment(tmp, g.logger.GetLevel().String(), g.config.HostEnv),
 				Dir:       tmp,
 				SocketDir: socketDir,
 
 				AddressSpace: g.config.AddressSpace,
 				Restrict:     g.restriction(),
+				ReadPaths:    g.config.ReadPaths,
 				Stderr:       g.output.stderr,
 				Stdout:       g.output.stdout,
 				Started:      func(pgid int) { g.started(pgid, g.dir) },

@@ -59,6 +59,9 @@ type Host struct {
 	stopOnce   sync.Once
 	started    atomic.Bool
 
+	settings      atomic.Pointer[map[ID]PluginConfig]
+	reconfiguring sync.Mutex
+
 	budgetMu sync.Mutex
 	budget   budget
 }
@@ -89,25 +92,32 @@ func New(o Options) (*Host, error) {
 		options: o, digest: digest, metrics: m, protocols: spoken(), plugins: make(map[ID]*supervisor),
 		budget: budget{most: o.Limits.RestartBudget, window: o.Limits.BudgetWindow},
 	}
+	h.settings.Store(&o.Plugins)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	for id, socket := range o.Attached {
 		file := File{Path: socket, Source: SourceAttached}
-		h.plugins[id] = newSupervisor(h, id, file, func() (File, error) { return file, nil }, o.Plugins[id])
+		h.plugins[id] = newSupervisor(h, id, file, func() (File, error) { return file, nil })
 	}
 	for _, p := range o.Builtins {
 		id := ID{kindOf(p.Kind()), p.Name()}
 		if _, attached := o.Attached[id]; attached {
 			continue
 		}
-		if o.Plugins[id].OverrideBuiltin {
+		if o.Plugins[id].OverrideBuiltin || predatesBuiltin(id, listed) {
 			h.plugins[id] = h.fromCatalog(id)
 			continue
 		}
 		file := File{Path: o.Exe, Args: []string{builtinArg, id.String()}, Digest: digest, Source: SourceBuiltin}
-		h.plugins[id] = newSupervisor(h, id, file, func() (File, error) { return file, nil }, o.Plugins[id])
+		h.plugins[id] = newSupervisor(h, id, file, func() (File, error) { return file, nil })
 	}
 	h.adopt(listed)
 	return h, nil
+}
+
+// predatesBuiltin reports whether an installed plugin has a name that was free in the
+// first release. It keeps running without override_builtin.
+func predatesBuiltin(id ID, listed []ID) bool {
+	return (id.Name == "exec" || id.Name == "http-json") && slices.Contains(listed, id)
 }
 
 func fileDigest(path string) (string, error) {
@@ -156,7 +166,7 @@ func (h *Host) begin(s *supervisor) {
 	ctx, cancel := context.WithCancel(h.ctx)
 	s.drop = cancel
 	h.loops.Go(func() { s.run(ctx) })
-	if s.config.Required {
+	if s.config().Required {
 		s.want()
 	}
 }
@@ -266,7 +276,7 @@ func (h *Host) Await(ctx context.Context, kind Kind, name string) error {
 func (h *Host) Missing() []ID {
 	var missing []ID
 	for _, s := range h.all() {
-		if s.config.Required && !h.Ready(s.id.Kind, s.id.Name) {
+		if s.config().Required && !h.Ready(s.id.Kind, s.id.Name) {
 			missing = append(missing, s.id)
 		}
 	}
@@ -280,12 +290,7 @@ func (h *Host) List() []*donav1.PluginStatus {
 	case <-h.look():
 	case <-time.After(lookWait):
 	}
-	all := h.all()
-	list := make([]*donav1.PluginStatus, len(all))
-	for i, s := range all {
-		list[i] = s.status()
-	}
-	return list
+	return h.Statuses()
 }
 
 // Status returns the state of one plugin, or ErrUnknown.
@@ -388,7 +393,8 @@ func (h *Host) Validate(ctx context.Context, id ID, config *structpb.Struct) err
 		if last == nil {
 			return err
 		}
-		return refusal(id, last.Check(config))
+		_, bad := s.config().resolve(last, config)
+		return refusal(id, bad)
 	}
 	defer g.leave()
 	ctx, cancel := context.WithTimeout(ctx, g.limits.Configure)
@@ -400,7 +406,7 @@ func (h *Host) Validate(ctx context.Context, id ID, config *structpb.Struct) err
 		bad = []Violation{{Message: "the plugin failed to validate the configuration: " + g.said(err)}}
 	default:
 		// It went away in between: what its schema says holds.
-		return refusal(id, g.schema().Check(config))
+		_, bad = g.config.resolve(g.schema(), config)
 	}
 	return refusal(id, bad)
 }

@@ -100,16 +100,17 @@ func (g *generation) ready(ctx context.Context, in Instance, again bool) error {
 }
 
 func (g *generation) configure(ctx context.Context, in Instance, checkOnly bool) ([]Violation, error) {
-	if bad := g.schema().Check(in.Config); len(bad) > 0 {
+	defer g.output.mask.hide(inlineSecrets(g.schema(), in.Config))()
+	config, bad := g.config.resolve(g.schema(), in.Config)
+	if len(bad) > 0 {
 		return bad, nil
 	}
 	reply, err := pluginv1.NewLifecycleClient(g.conn).Configure(ctx, &pluginv1.ConfigureRequest{
-		InstanceId: in.ID, Config: in.Config, ValidateOnly: checkOnly,
+		InstanceId: in.ID, Config: config, ValidateOnly: checkOnly,
 	})
 	if err != nil {
 		return nil, err
 	}
-	var bad []Violation
 	for _, v := range reply.GetViolations() {
 		if len(bad) == 20 {
 			break

@@ -2,9 +2,11 @@ package plugins
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -51,6 +53,7 @@ type mask struct {
 	held     map[string]int // by how many
 	after    []passed       // of calls that ended, oldest first; each counts in held
 	replacer *strings.Replacer
+	used     atomic.Bool // has ever held a secret
 }
 
 type passed struct {
@@ -72,6 +75,7 @@ func (m *mask) hold(text string) bool {
 		return false
 	}
 	if m.held[text]++; m.held[text] == 1 {
+		m.used.Store(true)
 		m.replacer = nil
 	}
 	return true
@@ -132,7 +136,8 @@ func (m *mask) replace(s string, cut bool) string {
 	}
 	if m.replacer == nil {
 		pairs := make([]string, 0, 2*len(m.held))
-		for text := range m.held {
+		// Longest first, because one secret may be the prefix of another.
+		for _, text := range slices.SortedFunc(maps.Keys(m.held), func(a, b string) int { return len(b) - len(a) }) {
 			pairs = append(pairs, text, hidden)
 		}
 		m.replacer = strings.NewReplacer(pairs...)

@@ -71,6 +71,11 @@ type PluginConfig struct {
 	// OverrideBuiltin has the catalog's file of this name run in place of the
 	// built-in. Without it the built-in runs and the file is left alone.
 	OverrideBuiltin bool
+
+	Secrets   map[string]string // by name, for references in writeOnly fields
+	ReadPaths []string          // readable although the plugin is restricted
+	HostEnv   map[string]string // like Env, but unmasked and with reserved names allowed
+	Masked    []string          // further values to mask
 }
 
 // Backoff bounds the wait before a restart. The wait is drawn between Min and a
@@ -92,16 +97,18 @@ type Limits struct {
 	Kill          time.Duration // default 2 s: from asking to SIGKILL
 	QuarantineAt  int           // default 5 exits
 	QuarantineIn  time.Duration // default 10 min
+	QuarantineFor time.Duration // default 1 min, then one start is tried
 	RestartBudget int           // default 10 restarts a minute, all plugins together
 	BudgetWindow  time.Duration // default 1 min
-	MissedInRow   int           // default 3 missed deadlines, then the process is replaced
+	MissedInRow   int           // default 3 missed deadlines, then a stuck process is replaced
 
 	exitWait    time.Duration // default deathNotice
 	minDeadline time.Duration // raises the deadline of every kind; default none
 }
 
 // Deadlines of the kinds. That of a probe is the most one may have: each call
-// brings its own, the timeout of its check and a second for the answer.
+// brings its own, the timeout of its check and a second for the answer. An analysis
+// whose query has a longer timeout gets that, up to CheckDeadline.
 const (
 	CompileDeadline  = 250 * time.Millisecond
 	EvaluateDeadline = 5 * time.Second
@@ -137,6 +144,7 @@ func (o *Options) fill() {
 	or(&o.Limits.Kill, 2*time.Second)
 	or(&o.Limits.QuarantineAt, 5)
 	or(&o.Limits.QuarantineIn, 10*time.Minute)
+	or(&o.Limits.QuarantineFor, time.Minute)
 	or(&o.Limits.RestartBudget, 10)
 	or(&o.Limits.BudgetWindow, time.Minute)
 	or(&o.Limits.MissedInRow, 3)

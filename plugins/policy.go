@@ -19,7 +19,7 @@ func recent(times []time.Time, now time.Time, window time.Duration) []time.Time 
 }
 
 // quarantined says whether a plugin that ended at these times has to stay away
-// until an operator resets it.
+// for Limits.QuarantineFor.
 func quarantined(exits []time.Time, now time.Time, l Limits) bool {
 	return len(recent(exits, now, l.QuarantineIn)) >= l.QuarantineAt
 }

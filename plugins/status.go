@@ -10,7 +10,10 @@ func (s *supervisor) status() *donav1.PluginStatus {
 	p := &donav1.PluginStatus{
 		Kind: string(s.id.Kind), Name: s.id.Name, Version: s.version, Source: string(s.file.Source),
 		State: string(s.state), Reason: s.reasonLocked(), Digest: s.file.Digest,
-		Generation: s.number, Starts: s.starts, Exits: s.exits, Required: s.config.Required,
+		Generation: s.number, Starts: s.starts, Exits: s.exits, Required: s.config().Required,
+	}
+	if f := s.failures; f.count > 0 {
+		p.FailedCalls, p.LastError, p.LastErrorUnix = f.count, f.last, f.at.Unix()
 	}
 	if g := s.current; g != nil {
 		p.Source, p.Digest = string(g.file.Source), g.file.Digest
@@ -35,4 +38,27 @@ func (s *supervisor) event(kind EventKind, g *generation, reason string) Event {
 		ev.Version, ev.Digest, ev.Generation = g.description.version, g.file.Digest, g.number
 	}
 	return ev
+}
+
+// Statuses is List without the search for new plugins. It never waits.
+func (h *Host) Statuses() (list []*donav1.PluginStatus) {
+	for _, s := range h.all() {
+		list = append(list, s.status())
+	}
+	return list
+}
+
+// Available starts a plugin if necessary, without waiting, and returns nil if it accepts
+// calls. Errors: ErrUnknown and ErrAway.
+func (h *Host) Available(id ID) error {
+	s, err := h.find(id)
+	if err != nil {
+		h.look()
+		return err
+	}
+	g, err := s.acquire()
+	if err == nil {
+		g.leave()
+	}
+	return err
 }

@@ -21,7 +21,7 @@ const (
 	StateReady       State = "ready"
 	StateStarting    State = "starting"
 	StateBackoff     State = "backoff"     // comes back by itself
-	StateQuarantined State = "quarantined" // ended too often: comes back after a reset or reload
+	StateQuarantined State = "quarantined" // exited too often: retried periodically, and on reset or reload
 	StateRejected    State = "rejected"    // cannot be started: comes back after a reset or reload
 	StateDraining    State = "draining"
 	StateStopped     State = "stopped" // not used yet, or the host stops
@@ -43,7 +43,6 @@ type supervisor struct {
 	host   *Host
 	id     ID
 	find   func() (File, error) // what to run now
-	config PluginConfig
 	logger hclog.Logger
 	origin Source
 	drop   context.CancelFunc // ends the loop; nil before it began; the host's mu
@@ -75,12 +74,14 @@ type supervisor struct {
 	starts    uint64
 	exits     uint64
 	ends      []time.Time // exits within the window
+	failures  failures
+	refreshed time.Time // of the last reload for missed deadlines
 }
 
-func newSupervisor(h *Host, id ID, file File, find func() (File, error), config PluginConfig) *supervisor {
+func newSupervisor(h *Host, id ID, file File, find func() (File, error)) *supervisor {
 	kept := new(journal)
 	s := &supervisor{
-		host: h, id: id, file: file, find: find, config: config, origin: file.Source, journal: kept,
+		host: h, id: id, file: file, find: find, origin: file.Source, journal: kept,
 		logger: journaled{Logger: h.options.Logger.Named("plugin").With("kind", string(id.Kind), "plugin", id.Name), journal: kept},
 		wake:   make(chan struct{}, 1), reloads: make(chan chan error), ended: make(chan struct{}),
 		state: StateStopped, reason: notUsed,
@@ -114,9 +115,12 @@ func (s *supervisor) poke() {
 	}
 }
 
-func (s *supervisor) deadline() time.Duration {
+func (s *supervisor) deadline(requested time.Duration) time.Duration {
 	d := max(kindDeadline(s.id.Kind), s.host.options.Limits.minDeadline)
-	if c := s.config.Deadline; c > 0 {
+	if s.id.Kind == KindAnalysis {
+		d = max(d, min(requested, CheckDeadline))
+	}
+	if c := s.config().Deadline; c > 0 {
 		d = min(d, c)
 	}
 	return d
@@ -235,7 +239,7 @@ func (s *supervisor) launch(ctx context.Context) (*generation, error) {
 	s.number++
 	s.starts++
 	l := launch{
-		id: s.id, number: s.number, file: file, config: s.config,
+		id: s.id, number: s.number, file: file, config: s.processConfig(),
 		limits: s.host.options.Limits, version: s.host.options.HostVersion,
 		dir: s.host.nextDir(), exe: s.host.options.Exe, protocols: s.host.protocols, carry: s.carry, logger: s.logger,
 		meter:   s.host.metrics.callMeter(s.id),
@@ -246,7 +250,7 @@ func (s *supervisor) launch(ctx context.Context) (*generation, error) {
 	}
 	s.mu.Unlock()
 	s.host.metrics.starts.WithLabelValues(string(s.id.Kind), s.id.Name).Inc()
-	if s.config.Restricted && restrict.LandlockVersion() == 0 {
+	if s.config().Restricted && restrict.LandlockVersion() == 0 {
 		s.logger.Warn("Landlock is unavailable; the restricted plugin has the same file access as the host's user")
 	}
 	return start(ctx, l)
@@ -265,7 +269,7 @@ func (s *supervisor) publish(g *generation) {
 	s.host.notices.notify()
 	s.logger.Info("plugin is ready", "version", g.description.version, "generation", g.number, "pid", g.pid(), "took", time.Since(g.born))
 	why := ""
-	if s.config.OverrideBuiltin {
+	if s.config().OverrideBuiltin {
 		why = g.file.Path + " overrides the built-in: override_builtin is true"
 	}
 	s.host.events.emit(s.event(EventStart, g, why))
@@ -369,8 +373,7 @@ func (s *supervisor) crashed(g *generation, why string) error {
 	return errors.New(reason)
 }
 
-// pause counts an exit and waits for the next start, or for a reset or reload
-// when there were too many.
+// pause counts an exit and waits for the next start, longer if there were too many.
 func (s *supervisor) pause(ctx context.Context, cause error) {
 	now := time.Now()
 	limits := s.host.options.Limits
@@ -381,10 +384,10 @@ func (s *supervisor) pause(ctx context.Context, cause error) {
 	reason := clip(cause.Error(), 512)
 	if away {
 		s.set(StateQuarantined, fmt.Sprintf("exited %d times within %v; last: %s", n, limits.QuarantineIn, reason))
-		s.logger.Error("plugin is quarantined until it is reset", "exits", n, "reason", reason)
+		s.logger.Error("plugin is quarantined", "retry_in", limits.QuarantineFor, "exits", n, "reason", reason)
 		s.host.events.emit(s.event(EventQuarantine, nil, reason))
 		s.answer(cause)
-		s.awaitReset(ctx)
+		s.sleep(ctx, limits.QuarantineFor)
 		return
 	}
 	wait := restartDelay(n, s.host.options.Backoff, random)

@@ -9,11 +9,14 @@
 package analysis
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/plugins"
@@ -30,9 +33,10 @@ const (
 	MaxState      = 64 << 10 // bytes
 	MaxRetryAfter = time.Hour
 
-	// maxReply is an answer of which everything is as long as it may be, and
-	// some more.
-	maxReply = MaxDetail + MaxEvidence + MaxState + 64<<10
+	// maxReply leaves room for oversized evidence, which is truncated.
+	maxReply = 1 << 20
+	// replySlack is the time that a plugin has after the query's timeout to report it.
+	replySlack = 500 * time.Millisecond
 )
 
 // evaluateOptions are those of every call, made once.
@@ -46,13 +50,27 @@ type Caller interface {
 	Capable(id plugins.ID, capability string) bool
 }
 
+// supervisor is the optional part of a Caller.
+type supervisor interface {
+	CallWithin(ctx context.Context, within time.Duration, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (plugins.Identity, error)
+	Available(id plugins.ID) error
+	Failed(id plugins.ID, reason string)
+	Repaired(id plugins.ID, flaw string)
+}
+
+var _ supervisor = (*plugins.Host)(nil)
+
 // A Facade may be used concurrently.
 type Facade struct {
 	caller Caller
+	host   supervisor // nil if caller is not one
 }
 
 // New returns a facade over caller.
-func New(caller Caller) *Facade { return &Facade{caller: caller} }
+func New(caller Caller) *Facade {
+	host, _ := caller.(supervisor)
+	return &Facade{caller: caller, host: host}
+}
 
 // A Measurement is an accepted answer.
 type Measurement struct {
@@ -63,6 +81,10 @@ type Measurement struct {
 	Evidence   []byte        // what was measured, as the plugin received it
 	State      []byte        // to be handed back in the next request
 	RetryAfter time.Duration // the plugin asks not to be called before; 0 = no wish
+
+	Failed       bool // MISSING because the backend failed or rejected the query
+	Invalid      bool // the backend rejected the query or its credentials
+	PrivateState bool // State contains a secret and must not be stored
 
 	// Which plugin measured.
 	Plugin  string
@@ -92,22 +114,59 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		InstanceId: in.ID, RolloutId: req.GetRolloutId(), Query: q, Service: req.GetService(),
 		CanaryVariant: req.GetCanaryVariant(), StableVariant: req.GetStableVariant(),
 		StepIndex: req.GetStepIndex(), StepPercent: req.GetStepPercent(), StepStartedAt: req.GetStepStartedAt(),
-		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(),
+		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 	}
 	var reply *pluginv1.EvaluateReply
-	who, err := f.caller.Call(ctx, id, in, "Evaluate", func(ctx context.Context, conn grpc.ClientConnInterface) error {
+	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		reply = new(pluginv1.EvaluateReply)
 		return conn.Invoke(ctx, pluginv1.Analysis_Evaluate_FullMethodName, send, reply, evaluateOptions...)
-	})
+	}
+	var who plugins.Identity
+	var err error
+	if within := time.Duration(q.GetTimeoutMs())*time.Millisecond + replySlack; within > plugins.EvaluateDeadline && f.host != nil {
+		who, err = f.host.CallWithin(ctx, within, id, in, "Evaluate", do)
+	} else {
+		who, err = f.caller.Call(ctx, id, in, "Evaluate", do)
+	}
 	if err != nil {
 		return fail(err)
 	}
-	m, bad := check(q, reply)
+	reply.Detail, reply.Evidence = who.Redact(reply.Detail), who.RedactBytes(reply.Evidence)
+	m, flaw, bad := check(q, reply)
 	if bad != nil {
 		return fail(f.caller.Reject(id, bad.reason, bad.detail))
 	}
+	if f.host != nil && flaw != "" {
+		f.host.Repaired(id, flaw)
+	}
+	if f.host != nil && m.Failed {
+		f.host.Failed(id, m.Detail)
+	}
+	m.PrivateState = !bytes.Equal(m.State, who.RedactBytes(m.State))
 	m.Plugin, m.Version, m.Digest = who.Name, who.Version, who.Digest
 	return m, nil
+}
+
+// Available returns nil if the plugin accepts calls; see [plugins.Host.Available].
+func (f *Facade) Available(plugin string) error {
+	if f.host == nil {
+		return nil
+	}
+	return f.host.Available(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin})
+}
+
+// Preflight tries a query, if the plugin supports that, and returns an error only if
+// the query can never succeed as it is.
+func (f *Facade) Preflight(ctx context.Context, plugin string, req *pluginv1.EvaluateRequest) error {
+	if !f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityPreflight) {
+		return nil
+	}
+	req = proto.CloneOf(req)
+	req.Preflight = true
+	if m, _ := f.Evaluate(ctx, plugin, req); m.Invalid {
+		return errors.New(m.Detail)
+	}
+	return nil
 }
 
 // OwnVerdict reports whether the plugin decides PASS and BREACH itself, so that

@@ -1,9 +1,11 @@
 package analysis
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -19,11 +21,9 @@ func refuse(reason, format string, args ...any) *fault {
 
 // The reasons, each with its rows in the tests.
 const (
-	reasonVerdict  = "verdict"
-	reasonDetail   = "detail"
-	reasonEvidence = "evidence"
-	reasonState    = "state"
-	reasonRetry    = "retry_after"
+	reasonVerdict = "verdict"
+	reasonState   = "state"
+	reasonRetry   = "retry_after"
 )
 
 const (
@@ -32,37 +32,46 @@ const (
 	missing = donav1.Verdict_VERDICT_MISSING
 )
 
-// check turns an answer into a measurement, or says why not. The answer may be
-// anything that the wire can carry.
-func check(q *donav1.AnalysisQuery, r *pluginv1.EvaluateReply) (Measurement, *fault) {
-	switch {
-	case r.GetVerdict() < 0 || r.GetVerdict() > missing:
-		return Measurement{}, refuse(reasonVerdict, "verdict is %d: must be between 0 and %d", r.GetVerdict(), missing)
-	case len(r.GetDetail()) > MaxDetail:
-		return Measurement{}, refuse(reasonDetail, "detail has %d bytes: the limit is %d", len(r.GetDetail()), MaxDetail)
-	case !line.Is(r.GetDetail()):
-		return Measurement{}, refuse(reasonDetail, "detail is not one line of printable text")
-	case len(r.GetEvidence()) > MaxEvidence:
-		return Measurement{}, refuse(reasonEvidence, "evidence has %d bytes: the limit is %d", len(r.GetEvidence()), MaxEvidence)
-	case len(r.GetState()) > MaxState:
-		return Measurement{}, refuse(reasonState, "state has %d bytes: the limit is %d", len(r.GetState()), MaxState)
+// check turns a response into a measurement, or rejects it. flaw describes a field that
+// was shortened or dropped: only an unknown verdict can invalidate a breach.
+func check(q *donav1.AnalysisQuery, r *pluginv1.EvaluateReply) (m Measurement, flaw string, bad *fault) {
+	if r.GetVerdict() < 0 || r.GetVerdict() > missing {
+		return m, "", refuse(reasonVerdict, "verdict is %d: must be between 0 and %d", r.GetVerdict(), missing)
 	}
-	m := Measurement{Detail: r.GetDetail(), Evidence: r.GetEvidence(), State: r.GetState()}
+	m = Measurement{Detail: strings.TrimSpace(r.GetDetail()), Evidence: r.GetEvidence(), State: r.GetState()}
+	if len(m.Detail) > MaxDetail || !line.Is(m.Detail) {
+		m.Detail, flaw = line.Of(m.Detail, MaxDetail), "detail is not one printable line of at most 1 KiB"
+	}
+	if len(m.Evidence) > MaxEvidence {
+		m.Evidence, flaw = bytes.Clone(m.Evidence[:MaxEvidence]), "evidence exceeds 64 KiB"
+	}
+	if len(m.State) > MaxState {
+		m.State, bad = nil, refuse(reasonState, "state has %d bytes: the limit is %d", len(r.GetState()), MaxState)
+	}
 	if d := r.GetRetryAfter(); d != nil {
 		if err := d.CheckValid(); err != nil || d.AsDuration() < 0 {
-			return Measurement{}, refuse(reasonRetry, "retry_after must be a non-negative duration")
+			bad = refuse(reasonRetry, "retry_after must be a non-negative duration")
+		} else {
+			m.RetryAfter = min(d.AsDuration(), MaxRetryAfter)
 		}
-		m.RetryAfter = min(d.AsDuration(), MaxRetryAfter)
 	}
 	var why string
 	m.Verdict, why = verdict(q, r)
+	if bad != nil {
+		if m.Verdict != breach {
+			return Measurement{}, "", bad
+		}
+		flaw = bad.detail
+	}
+	m.Invalid = m.Verdict == missing && r.GetInvalidQuery()
+	m.Failed = m.Invalid || m.Verdict == missing && r.GetBackendError()
 	if m.Detail == "" || m.Verdict == missing && why != "" {
 		m.Detail = join(why, m.Detail)
 	}
 	if m.Verdict != missing && r.GetHasValue() {
 		m.Value, m.HasValue = r.GetValue(), true
 	}
-	return m, nil
+	return m, flaw, nil
 }
 
 // verdict decides what an answer says. why is for people.
@@ -92,8 +101,8 @@ func verdict(q *donav1.AnalysisQuery, r *pluginv1.EvaluateReply) (v donav1.Verdi
 }
 
 // Compare judges a value by the bounds of a query: above max_value (unless
-// no_max_value) or below min_value (if has_min_value) is a breach. +Inf is a
-// breach, NaN and -Inf are missing, and so is everything when the query has no
+// no_max_value) or below min_value (if has_min_value) is a breach. +Inf without an
+// upper bound, NaN and -Inf are missing, and so is everything when the query has no
 // usable bound. why says it for people.
 func Compare(q *donav1.AnalysisQuery, value float64) (v donav1.Verdict, why string) {
 	hasMax, hasMin := !q.GetNoMaxValue(), q.GetHasMinValue()
@@ -104,6 +113,8 @@ func Compare(q *donav1.AnalysisQuery, value float64) (v donav1.Verdict, why stri
 		return missing, "the query has no threshold"
 	case hasMax && !finite(q.GetMaxValue()) || hasMin && !finite(q.GetMinValue()):
 		return missing, "a query threshold is not a finite number"
+	case math.IsInf(value, 1) && !hasMax:
+		return missing, "value is +Inf and there is no upper bound"
 	case math.IsInf(value, 1):
 		return breach, "value is +Inf"
 	case hasMax && value > q.GetMaxValue():

@@ -20,7 +20,7 @@ import (
 
 // large answers with so many MiB.
 func large(_ context.Context, arg string, reply *pluginv1.EvaluateReply) error {
-	reply.Evidence = make([]byte, number(arg)<<20)
+	reply.State = make([]byte, number(arg)<<20)
 	return nil
 }
 

@@ -32,6 +32,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -67,7 +68,7 @@ type Dir struct {
 	platform string
 	unpinned bool
 	log      hclog.Logger
-	named    map[string][]plugins.ID
+	named    atomic.Pointer[map[string][]plugins.ID]
 
 	images images
 	mu     sync.Mutex
@@ -94,15 +95,22 @@ func Open(o Options) (*Dir, error) {
 	}
 	d := &Dir{
 		path: dir, platform: Platform, unpinned: o.Unpinned, log: o.Logger,
-		named: map[string][]plugins.ID{}, sums: map[string]sum{}, kinds: map[string]answer{}, said: map[string]plugins.Kind{}, asked: map[string]time.Time{},
+		sums: map[string]sum{}, kinds: map[string]answer{}, said: map[string]plugins.Kind{}, asked: map[string]time.Time{},
 	}
 	if d.log == nil {
 		d.log = hclog.NewNullLogger()
 	}
-	for _, id := range o.Named {
-		d.named[id.Name] = append(d.named[id.Name], id)
-	}
+	d.SetNamed(o.Named)
 	return d, nil
+}
+
+// SetNamed replaces [Options.Named].
+func (d *Dir) SetNamed(ids []plugins.ID) {
+	named := map[string][]plugins.ID{}
+	for _, id := range ids {
+		named[id.Name] = append(named[id.Name], id)
+	}
+	d.named.Store(&named)
 }
 
 // Platform is that of this program, as the directory and the lock name it.
@@ -127,20 +135,21 @@ func (d *Dir) Close() error {
 // until it has answered.
 func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 	all := map[plugins.ID]bool{}
-	for _, named := range d.named {
+	configured := *d.named.Load()
+	for _, named := range configured {
 		for _, id := range named {
 			all[id] = true
 		}
 	}
 	pinned, _ := d.lastPins() // what is wrong with it, Find says of each
 	for _, e := range pinned.Entries() {
-		if d.named[e.Name] == nil {
+		if configured[e.Name] == nil {
 			all[plugins.ID{Kind: plugins.Kind(e.Kind), Name: e.Name}] = true
 		}
 	}
 	others := slices.DeleteFunc(d.names(), func(name string) bool {
 		_, ok := pinned.Entry(name)
-		return ok || d.named[name] != nil
+		return ok || configured[name] != nil
 	})
 	if d.unpinned {
 		for name, kind := range d.kindsOf(ctx, run, others) {

@@ -278,5 +278,8 @@ func (d *Dir) Verify() (checked []Checked, unpinned []string, err error) {
 			unpinned = append(unpinned, name)
 		}
 	}
+	for _, name := range d.Commands() {
+		checked = append(checked, d.verifyCommand(name))
+	}
 	return checked, unpinned, nil
 }

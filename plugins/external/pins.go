@@ -104,6 +104,8 @@ func (d *Dir) pin(id plugins.ID) (pin, error) {
 	e, ok := pins.Entry(id.Name)
 	digest := e.Platforms[d.platform]
 	switch {
+	case !ok && absent(filepath.Join(d.path, id.Name)) && !absent(d.LockPath()):
+		return pin{}, fmt.Errorf("%s is %w in %s; run dona plugin install", id.Name, plugins.ErrNotInstalled, d.path)
 	case !ok && d.unpinned:
 		return pin{}, nil
 	case !ok:
@@ -121,4 +123,9 @@ func (d *Dir) pin(id plugins.ID) (pin, error) {
 // differs says that a file is not what the lock pins.
 func (d *Dir) differs(path, name string, p pin, actual string) error {
 	return fmt.Errorf("%s has the digest %s: expected %s, which %s pins for %s; restore the file, or review the change and run dona plugin lock %s", path, actual, p.digest, lock.Name, p.version, name)
+}
+
+func absent(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
 }

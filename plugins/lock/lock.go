@@ -12,12 +12,12 @@ package lock
 import (
 	"cmp"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/dodona-project/dodona/internal/atomicfile"
 )
 
 // Name is what the file is called, in the directory of plugins.
@@ -118,28 +118,8 @@ func Write(path string, l *Lock) error {
 	if _, err := Parse(path, text); err != nil {
 		return fmt.Errorf("lock file not written because it would be invalid: %w", err)
 	}
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, "."+Name+"-*") // with mode 0600
-	if err != nil {
+	if err := atomicfile.Write(path, text); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
-	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	if closed := f.Close(); err == nil {
-		err = closed
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if d, err := os.Open(dir); err == nil {
-		_ = d.Sync() // some file systems cannot
-		_ = d.Close()
 	}
 	return nil
 }

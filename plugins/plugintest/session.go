@@ -92,7 +92,7 @@ func (s *session) begin(ctx context.Context) error {
 	}
 	kind, _ := plugins.KindOf(said.GetKind())
 	s.said, s.id = said, plugins.ID{Kind: kind, Name: said.GetName()}
-	if s.process != nil {
+	if s.process != nil && s.target.env[plugins.CommandDirEnv] == "" {
 		runner.LimitFiles(s.process.PID(), uint64(max(256, 4*s.concurrency())))
 	}
 	watch, cancel := context.WithTimeout(ctx, healthWait+slack)

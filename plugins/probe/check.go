@@ -27,7 +27,6 @@ const (
 	reasonLatency    = "latency"
 	reasonLate       = "late_success"
 	reasonErrorClass = "error_class"
-	reasonDetail     = "detail"
 	reasonEgressIP   = "egress_ip"
 	reasonStatus     = "status"
 	reasonUnexpected = "unexpected_status"
@@ -64,11 +63,8 @@ func check(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Duratio
 	if bad := checkClass(r); bad != nil {
 		return Observation{}, bad
 	}
-	switch {
-	case len(o.Detail) > MaxDetail:
-		return Observation{}, refuse(reasonDetail, "detail has %d bytes: the limit is %d", len(o.Detail), MaxDetail)
-	case !line.Is(o.Detail):
-		return Observation{}, refuse(reasonDetail, "detail is not one line of printable text")
+	if o.Detail = strings.TrimSpace(o.Detail); len(o.Detail) > MaxDetail || !line.Is(o.Detail) {
+		o.Detail = line.Of(o.Detail, MaxDetail)
 	}
 	if o.EgressIP, bad = egressIP(req, r); bad != nil {
 		return Observation{}, bad

@@ -14,6 +14,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/netip"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -117,11 +118,18 @@ func (f *Facade) Check(ctx context.Context, plugin string, config *structpb.Stru
 	if err != nil {
 		return fail(err)
 	}
+	reply.Detail, reply.EgressIp = who.Redact(plugins.HideSecrets(ctx, reply.Detail)), redactInvalidIP(who, reply.EgressIp)
 	o, bad := check(req, reply, took)
 	if bad != nil {
 		return fail(f.caller.Reject(id, bad.reason, bad.detail))
 	}
-	o.Detail = plugins.HideSecrets(ctx, o.Detail)
+	if host, ok := f.caller.(*plugins.Host); ok {
+		if o.Result == notConclusive {
+			host.Failed(id, "inconclusive check of "+target(req)+": "+o.Detail)
+		} else if o.Detail != strings.TrimSpace(reply.Detail) {
+			host.Repaired(id, "detail is not one printable line of at most 1 KiB")
+		}
+	}
 	o.Plugin, o.Version, o.Digest = who.Name, who.Version, who.Digest
 	return o, nil
 }
@@ -151,4 +159,15 @@ func target(req *pluginv1.CheckRequest) string {
 		return fmt.Sprintf("proxy %.64q", p.GetProxyId())
 	}
 	return fmt.Sprintf("endpoint %.64q", req.GetEndpointAddress())
+}
+
+// redactInvalidIP masks text that an error message is going to quote.
+func redactInvalidIP(who plugins.Identity, text string) string {
+	if text == "" {
+		return ""
+	}
+	if _, err := netip.ParseAddr(text); err == nil {
+		return text
+	}
+	return who.Redact(text)
 }

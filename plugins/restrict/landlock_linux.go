@@ -86,7 +86,7 @@ func (r Rules) landlock() error {
 		must   bool
 	}{
 		{r.Write, own, true}, {r.Run, run, true}, {[]string{r.Path}, run, true},
-		{systemRun, run, false}, {systemRead, read, false}, {systemDevices, device, false},
+		{r.Read, read, false}, {systemRun, run, false}, {systemRead, read, false}, {systemDevices, device, false},
 	} {
 		for _, path := range g.paths {
 			if err := allow(int(fd), path, g.access&known); err != nil && g.must {

@@ -38,6 +38,7 @@ type Rules struct {
 	Image        int      `json:"image,omitempty"`         // descriptor that Path leads to in the host, 0 = none; here it is ImageFD
 	Write        []string `json:"write,omitempty"`         // folders in which everything is allowed but to run what is there
 	Run          []string `json:"run,omitempty"`           // folders in which files are read and run
+	Read         []string `json:"read,omitempty"`          // readable files and directories; missing ones are skipped
 	Files        uint64   `json:"files,omitempty"`         // most open descriptors; 0 = as the host
 	AddressSpace uint64   `json:"address_space,omitempty"` // most bytes that are mapped; 0 = as the host
 }

@@ -58,6 +58,8 @@ type Config struct {
 	// Restrict has the program start with less than this user may do; nil is
 	// without.
 	Restrict *Restriction
+	// ReadPaths are further files and directories that a restricted program may read.
+	ReadPaths []string
 
 	// Stderr is called with every line of stderr, Stdout with lines of stdout
 	// that are not the handshake: without their ends, at most MaxLineLen bytes
@@ -175,6 +177,7 @@ func (p *Process) restrict() {
 	program := p.config.Program
 	rules := restrict.Rules{
 		Parent: os.Getpid(), Path: p.cmd.Path, Files: p.config.Restrict.Files, AddressSpace: p.config.AddressSpace,
+		Read: p.config.ReadPaths,
 	}
 	for _, dir := range []string{p.config.Dir, p.config.SocketDir} {
 		if dir != "" {

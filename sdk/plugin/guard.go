@@ -27,32 +27,44 @@ type guard struct {
 	config *configurer
 
 	mu       sync.Mutex
-	inflight int
+	calls    map[*grpc.UnaryServerInfo]context.Context // in flight
 	draining bool
 	idle     chan struct{} // closed when draining and nothing is in flight
 }
 
 func newGuard(logger hclog.Logger, config *configurer) *guard {
-	return &guard{logger: logger, config: config, idle: make(chan struct{})}
+	return &guard{logger: logger, config: config, calls: map[*grpc.UnaryServerInfo]context.Context{}, idle: make(chan struct{})}
 }
 
-func (g *guard) enter() bool {
+func (g *guard) enter(ctx context.Context, call *grpc.UnaryServerInfo) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.draining {
 		return false
 	}
-	g.inflight++
+	g.calls[call] = ctx
 	return true
 }
 
-func (g *guard) leave() {
+func (g *guard) leave(call *grpc.UnaryServerInfo) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inflight--
-	if g.draining && g.inflight == 0 {
+	delete(g.calls, call)
+	if g.draining && len(g.calls) == 0 {
 		close(g.idle)
 	}
+}
+
+// overdue counts the calls that have outlived their context.
+func (g *guard) overdue() (n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, ctx := range g.calls {
+		if ctx.Err() != nil {
+			n++
+		}
+	}
+	return n
 }
 
 // drain refuses new calls and waits for those in flight. It may be called more
@@ -61,7 +73,7 @@ func (g *guard) drain(ctx context.Context) {
 	g.mu.Lock()
 	if !g.draining {
 		g.draining = true
-		if g.inflight == 0 {
+		if len(g.calls) == 0 {
 			close(g.idle)
 		}
 	}
@@ -81,10 +93,10 @@ func counted(method string) bool {
 
 func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (reply any, err error) {
 	if counted(info.FullMethod) {
-		if !g.enter() {
+		if !g.enter(ctx, info) {
 			return nil, status.Error(codes.Unavailable, "plugin is draining")
 		}
-		defer g.leave()
+		defer g.leave(info)
 		if ctx, err = g.context(ctx, req); err != nil {
 			return nil, err
 		}

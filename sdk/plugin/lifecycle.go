@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // How often, and for how long, a plugin's own Health is asked.
@@ -48,7 +50,8 @@ func (l *lifecycle) describe() *pluginv1.DescribeReply {
 	}
 }
 
-func (l *lifecycle) Describe(context.Context, *pluginv1.DescribeRequest) (*pluginv1.DescribeReply, error) {
+func (l *lifecycle) Describe(ctx context.Context, _ *pluginv1.DescribeRequest) (*pluginv1.DescribeReply, error) {
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(wire.OverdueTrailer, fmt.Sprint(l.guard.overdue()))) // fails only outside an RPC
 	if l.described != nil {
 		l.described()
 	}

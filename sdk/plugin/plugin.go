@@ -94,6 +94,12 @@ func OwnVerdict() Option {
 	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityVerdict) }
 }
 
+// Preflight requests one trial call, with req.Preflight set, before a rollout starts.
+// A reply with InvalidQuery rejects the rollout.
+func Preflight() Option {
+	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityPreflight) }
+}
+
 // Analysis makes an analysis plugin of a function. name is
 // [a-z0-9][a-z0-9-]{0,62}, version a semantic version.
 func Analysis(name, version string, evaluate AnalysisFunc, options ...Option) *Plugin {
@@ -184,6 +190,10 @@ func kindWord(k pluginv1.Kind) string {
 	return "unknown"
 }
 
+// maxEvidenceLen keeps a reply deliverable. It exceeds what the host keeps, so that
+// the host can mask a secret at its own cut.
+const maxEvidenceLen = 96 << 10
+
 type analysisServer struct {
 	pluginv1.UnimplementedAnalysisServer
 	impl Evaluator
@@ -193,6 +203,10 @@ func (s analysisServer) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequ
 	reply, err := s.impl.Evaluate(ctx, req)
 	if err == nil && reply == nil {
 		reply = &pluginv1.EvaluateReply{}
+	}
+	if detail := clip(reply.GetDetail()); detail != reply.GetDetail() || len(reply.GetEvidence()) > maxEvidenceLen {
+		reply = proto.CloneOf(reply)
+		reply.Detail, reply.Evidence = detail, reply.Evidence[:min(len(reply.Evidence), maxEvidenceLen)]
 	}
 	return reply, err
 }
@@ -230,6 +244,10 @@ func (s probeServer) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pl
 	}
 	if reply == nil {
 		reply = &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_INCONCLUSIVE}
+	}
+	if detail := clip(reply.Detail); detail != reply.Detail {
+		reply = proto.CloneOf(reply)
+		reply.Detail = detail
 	}
 	if reply.Latency == nil {
 		reply = proto.CloneOf(reply) // the author may give it to others too

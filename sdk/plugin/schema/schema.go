@@ -67,6 +67,7 @@ func (v Violation) String() string {
 // A Schema is a compiled schema. It may be used concurrently.
 type Schema struct {
 	compiled *validator.Schema // nil = takes no configuration
+	secrets  bool              // may have writeOnly fields
 }
 
 // Compile reads a schema. Empty text is the schema of a plugin that takes no
@@ -102,7 +103,7 @@ func Compile(text string) (s *Schema, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("config schema: %w", err)
 	}
-	return &Schema{compiled: compiled}, nil
+	return &Schema{compiled: compiled, secrets: strings.Contains(text, `"writeOnly"`)}, nil
 }
 
 // depth counts the levels of a JSON value, and stops counting after most.

@@ -29,6 +29,14 @@ const (
 	// CapabilityVerdict is said by an analysis that gives verdicts of its own.
 	CapabilityVerdict = "verdict"
 
+	// CapabilityPreflight is declared by an analysis that wants a trial call before a
+	// rollout starts.
+	CapabilityPreflight = "preflight"
+
+	// OverdueTrailer is an optional trailer of Describe: the number of calls that are
+	// still running although they timed out or were canceled.
+	OverdueTrailer = "dona-overdue-calls"
+
 	// MaxMessageLen bounds one message in either direction, in bytes.
 	MaxMessageLen = 16 << 20
 

@@ -1,0 +1,137 @@
+package plugins
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/plugins/runner"
+	"github.com/dodona-project/dodona/sdk/plugin/schema"
+)
+
+// SecretPrefix starts a reference to one of [PluginConfig.Secrets] in a writeOnly
+// field of a configuration.
+const SecretPrefix = "secret:"
+
+// publicEnv are variables whose values are not masked.
+var publicEnv = []string{"PROBE_ALLOW", "WEBHOOK_HOSTS", "SSL_CERT_FILE", "SSL_CERT_DIR", "NO_PROXY", "no_proxy", "PATH", "LANG", "TZ"}
+
+// minSecretLine is the shortest line of a multi-line secret that is masked by itself.
+const minSecretLine = 16
+
+// masked lists the secrets of a process, in the encodings in which requests and error
+// messages commonly quote them.
+func (c PluginConfig) masked() (forms []string) {
+	secrets := slices.AppendSeq(slices.Clone(c.Masked), maps.Values(c.Secrets))
+	for name, value := range c.Env {
+		if !slices.Contains(publicEnv, name) {
+			secrets = append(secrets, value)
+		}
+	}
+	for _, value := range runner.NetworkEnvironment(c.Env) {
+		if u, err := url.Parse(value); err == nil {
+			password, _ := u.User.Password()
+			secrets = append(secrets, password)
+		}
+	}
+	for _, s := range secrets {
+		if len(s) < minSecretLen {
+			continue
+		}
+		quoted, _ := json.Marshal(s)
+		forms = append(forms, s, printable(s), url.QueryEscape(s), url.PathEscape(s),
+			string(quoted[1:len(quoted)-1]), base64.RawStdEncoding.EncodeToString([]byte(s)))
+		for line := range strings.Lines(s) {
+			if line = strings.TrimSpace(line); len(line) >= minSecretLine {
+				forms = append(forms, line)
+			}
+		}
+	}
+	return forms
+}
+
+// Redact masks the secrets of the process that responded.
+func (i Identity) Redact(text string) string {
+	if i.mask == nil {
+		return text
+	}
+	return i.mask.replace(text, false)
+}
+
+// RedactBytes is Redact for binary fields.
+func (i Identity) RedactBytes(data []byte) []byte {
+	if i.mask == nil || len(data) == 0 {
+		return data
+	}
+	return []byte(i.Redact(string(data)))
+}
+
+// inlineSecrets lists the literal values of writeOnly fields.
+func inlineSecrets(s *schema.Schema, config *structpb.Struct) (found []string) {
+	s.MapSecrets(config, func(_, value string) string {
+		if !strings.HasPrefix(value, SecretPrefix) {
+			found = append(found, value)
+		}
+		return value
+	})
+	return found
+}
+
+// resolve replaces secret references and validates the result against the schema.
+func (c PluginConfig) resolve(s *schema.Schema, config *structpb.Struct) (_ *structpb.Struct, bad []Violation) {
+	secretPaths := map[string]bool{}
+	config = s.MapSecrets(config, func(path, value string) string {
+		secretPaths[path] = true
+		name, reference := strings.CutPrefix(value, SecretPrefix)
+		secret, defined := c.Secrets[name]
+		switch {
+		case value == hidden:
+			bad = append(bad, Violation{Path: path, Message: "is a redacted value; specify the secret again"})
+		case reference && defined:
+			return secret
+		case reference:
+			bad = append(bad, Violation{Path: path, Message: fmt.Sprintf("%s is not in the plugin's secrets setting", quote(name))})
+		}
+		return value
+	})
+	if len(bad) > 0 {
+		return nil, bad
+	}
+	bad = s.Check(config)
+	for i, v := range bad {
+		if secretPaths[v.Path] { // the validator quotes values
+			bad[i].Message = "the secret does not match the plugin's schema"
+		}
+	}
+	return config, bad
+}
+
+var allSecret, _ = schema.Compile(`{"writeOnly":true}`)
+
+// Redact returns a configuration for display, without the literal values of its
+// writeOnly fields. If the plugin's schema is not known here, every string is masked.
+func (h *Host) Redact(id ID, config *structpb.Struct) *structpb.Struct {
+	known := allSecret
+	if s, ok := h.known(id); ok {
+		if s.origin == SourceBuiltin {
+			return config // built-ins accept no secrets from requests
+		}
+		s.mu.Lock()
+		if s.schema != nil {
+			known = s.schema
+		}
+		s.mu.Unlock()
+	}
+	return known.MapSecrets(config, func(_, value string) string {
+		if strings.HasPrefix(value, SecretPrefix) {
+			return value
+		}
+		return hidden
+	})
+}
