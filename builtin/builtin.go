@@ -7,9 +7,12 @@ package builtin
 import (
 	"context"
 
+	execanalysis "github.com/dodona-project/dodona/builtin/analysis/exec"
+	"github.com/dodona-project/dodona/builtin/analysis/httpjson"
 	"github.com/dodona-project/dodona/builtin/analysis/prometheus"
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
+	execprobe "github.com/dodona-project/dodona/builtin/probe/exec"
 	"github.com/dodona-project/dodona/builtin/probe/grpc"
 	"github.com/dodona-project/dodona/builtin/probe/http"
 	"github.com/dodona-project/dodona/builtin/probe/proxy"
@@ -36,6 +39,9 @@ const ProbeAllow = "PROBE_ALLOW"
 // probeCalls is how many checks a built-in probe makes at once.
 const probeCalls = 256
 
+// commandCalls is how many commands an exec built-in runs concurrently.
+const commandCalls = 64
+
 // All returns the built-in plugins.
 func All() []*plugin.Plugin {
 	return []*plugin.Plugin{
@@ -51,12 +57,18 @@ func All() []*plugin.Plugin {
 			plugin.Summary("consistent hashing with bounded loads")),
 		plugin.StrategyOf(peakewma.Name, version, peakewma.Strategy{},
 			plugin.Summary("lowest latency times in-flight calls among a weighted random sample")),
-		plugin.AnalysisOf("prometheus", version, prometheusAnalysis{},
+		plugin.AnalysisOf("prometheus", version, prometheusAnalysis{}, plugin.Preflight(),
 			plugin.Summary("one instant query against a Prometheus-compatible API")),
 		plugin.AnalysisOf(sequential.Name, version, sequential.Analysis{}, plugin.OwnVerdict(),
 			plugin.Summary("sequential error-rate test that stays valid under continuous monitoring")),
 		plugin.AnalysisOf(webhook.Name, version, webhook.Analysis{}, plugin.OwnVerdict(),
 			plugin.Summary("measurement or verdict from your own HTTP endpoint")),
+		plugin.AnalysisOf(httpjson.Name, version, httpjson.Analysis{}, plugin.Preflight(),
+			plugin.Summary("one number from a JSON API")),
+		plugin.AnalysisOf(execanalysis.Name, version, execanalysis.Analysis{}, plugin.OwnVerdict(), plugin.Preflight(), plugin.MaxConcurrency(commandCalls),
+			plugin.Summary("exit code or output of an installed command")),
+		plugin.ProbeOf(execprobe.Name, version, execprobe.Probe{}, plugin.MaxConcurrency(commandCalls),
+			plugin.Summary("health check by an installed command, such as a Nagios plugin")),
 		plugin.ProbeOf(http.Name, version, http.Probe{}, plugin.MaxConcurrency(probeCalls),
 			plugin.Summary("HTTP status and body check")),
 		plugin.ProbeOf(tcp.Name, version, tcp.Probe{}, plugin.MaxConcurrency(probeCalls),

@@ -9,6 +9,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
 )
 
 // errNoSeries is the reading of an empty vector.
@@ -20,6 +22,7 @@ type answer struct {
 	ErrorType string   `json:"errorType"`
 	Error     string   `json:"error"`
 	Warnings  []string `json:"warnings"`
+	IsPartial bool     `json:"isPartial"` // VictoriaMetrics
 	Data      struct {
 		ResultType string          `json:"resultType"`
 		Result     json.RawMessage `json:"result"`
@@ -96,68 +99,75 @@ func strict(raw []byte) error {
 
 // known are the keys that are read, by themselves in lower case.
 var known = map[string]string{"status": "status", "data": "data", "resulttype": "resultType", "result": "result", "value": "value",
-	"histogram": "histogram", "warnings": "warnings", "error": "error", "errortype": "errorType", "metric": "metric"}
+	"histogram": "histogram", "warnings": "warnings", "error": "error", "errortype": "errorType", "metric": "metric", "ispartial": "isPartial"}
 
-// read takes the one number out of an answer. Any other form is an error whose
+// readSeries returns at least one point. Any other form is an error whose
 // text begins with the reason.
-func read(raw []byte, allowPartial bool) (float64, error) {
+func readSeries(raw []byte, allowPartial bool) ([]point, error) {
 	var a answer
 	d := json.NewDecoder(bytes.NewReader(raw))
 	if err := d.Decode(&a); err != nil {
-		return 0, errors.New("bad body: not a Prometheus query response")
+		return nil, errors.New("bad body: not a Prometheus query response")
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return 0, errors.New("bad body: more than one JSON value")
+		return nil, errors.New("bad body: more than one JSON value")
 	}
 	if err := strict(raw); err != nil {
-		return 0, err
+		return nil, err
 	}
 	switch {
 	case a.Status == "error" && a.Error == "":
-		return 0, errors.New("bad body: the server reported an error without details")
+		return nil, errors.New("bad body: the server reported an error without details")
 	case a.Status == "error":
-		return 0, fmt.Errorf("bad body: the server reported %s: %s", a.ErrorType, a.Error)
+		return nil, fmt.Errorf("bad body: the server reported %s: %s", a.ErrorType, a.Error)
 	case a.Status != "success":
-		return 0, fmt.Errorf("bad body: status is %.32q", a.Status)
+		return nil, fmt.Errorf("bad body: status is %.32q", a.Status)
 	case len(a.Warnings) > 0 && !allowPartial:
-		return 0, fmt.Errorf("partial: %d warnings, the first: %s", len(a.Warnings), a.Warnings[0])
+		return nil, fmt.Errorf("partial: %d warnings, the first: %s", len(a.Warnings), a.Warnings[0])
+	case a.IsPartial && !allowPartial:
+		return nil, errors.New("partial: the server reported isPartial")
 	}
 	switch a.Data.ResultType {
 	case "scalar":
 		var s sample
 		if err := unmarshal(a.Data.Result, &s); err != nil {
-			return 0, err
+			return nil, err
 		}
-		return s.value, nil
+		return []point{{value: s.value}}, nil
 	case "vector":
 		return readVector(a.Data.Result)
 	case "string", "matrix":
-		return 0, fmt.Errorf("type: the result is a %s, not a number", a.Data.ResultType)
+		return nil, &fetch.Failure{Text: "type: the result is a " + a.Data.ResultType + ", not a number", Permanent: true}
 	}
-	return 0, fmt.Errorf("type: the result is a %.32q, not a number", a.Data.ResultType)
+	return nil, fmt.Errorf("type: the result is a %.32q, not a number", a.Data.ResultType)
 }
 
-func readVector(result json.RawMessage) (float64, error) {
+func readVector(result json.RawMessage) ([]point, error) {
 	var series []struct {
+		Metric    map[string]any  `json:"metric"`
 		Value     *sample         `json:"value"`
 		Histogram json.RawMessage `json:"histogram"`
 	}
 	if err := unmarshal(result, &series); err != nil {
-		return 0, err
+		return nil, err
 	}
 	switch {
 	case series == nil:
-		return 0, errors.New("bad body: the result is missing")
+		return nil, errors.New("bad body: the result is missing")
 	case len(series) == 0:
-		return 0, errNoSeries
-	case len(series) > 1:
-		return 0, fmt.Errorf("ambiguous %d: the query matched more than one series", len(series))
-	case series[0].Histogram != nil:
-		return 0, errors.New("type: the result is a histogram, not a number")
-	case series[0].Value == nil:
-		return 0, errors.New("bad body: a series without a value")
+		return nil, errNoSeries
 	}
-	return series[0].Value.value, nil
+	points := make([]point, len(series))
+	for i, s := range series {
+		switch {
+		case s.Histogram != nil:
+			return nil, errors.New("type: the result is a histogram, not a number")
+		case s.Value == nil:
+			return nil, errors.New("bad body: a series without a value")
+		}
+		points[i] = point{labelText(s.Metric), s.Value.value}
+	}
+	return points, nil
 }
 
 func unmarshal(data json.RawMessage, v any) error {

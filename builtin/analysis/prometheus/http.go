@@ -25,16 +25,16 @@ func ask(ctx context.Context, base, query string) (raw []byte, err error) {
 		return nil, errors.New("unreachable: cannot build a request from prometheus_url")
 	}
 	req.Header.Set("Accept", "application/json")
-	raw, status, err := fetch.Do(req)
-	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("unreachable: the server returned %d%s", status, said(raw))
+	raw, err = fetch.OK(req, "server")
+	if err != nil {
+		err = fmt.Errorf("%w%s", err, said(raw))
 	}
 	return raw, err
 }
 
 // said is what a server's error answer says of itself, if it does.
 func said(raw []byte) string {
-	_, err := read(raw, true)
+	_, err := readSeries(raw, true)
 	if text, ok := strings.CutPrefix(fmt.Sprint(err), "bad body: the server reported "); ok {
 		return ": " + text
 	}

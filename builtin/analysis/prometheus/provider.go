@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -30,6 +29,8 @@ type Config struct {
 	// MinDenominator is what the denominator must reach for the quotient to mean
 	// anything; whatever it is, the denominator must be above 0.
 	MinDenominator float64 `json:"min_denominator,omitempty" jsonschema:"description=a denominator below this is MISSING,minimum=0"`
+	// AllSeries accepts several series and requires each to be within the bounds.
+	AllSeries bool `json:"all_series,omitempty" jsonschema:"description=accept several series and require each to be within the bounds"`
 }
 
 // Evaluate asks the server and returns its value without a verdict, or MISSING,
@@ -39,23 +40,25 @@ func Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Eva
 	q := req.GetQuery()
 	config, err := parseConfig(q.GetConfig())
 	if err != nil {
-		return missing("config: "+err.Error(), nil), nil
+		return fetch.Missing(fmt.Errorf("config: %w", err), nil), nil
 	}
-	timeout := fetch.Timeout
-	if ms := q.GetTimeoutMs(); ms > 0 {
-		timeout = time.Duration(ms) * time.Millisecond
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := fetch.WithTimeout(ctx, req.GetQuery())
 	defer cancel()
 	if config.Numerator != "" {
-		return ratio(ctx, q, config), nil
+		return ratio(ctx, q, config, req.GetPreflight()), nil
 	}
-	raw, err := ask(ctx, q.GetPrometheusUrl(), q.GetQuery())
+	points, raw, err := config.query(ctx, q, q.GetQuery())
 	if err != nil {
-		return missing(err.Error(), raw), nil
+		return fetch.Missing(err, raw), nil
 	}
-	v, err := read(raw, config.AllowPartial)
-	return reply(v, err, raw), nil
+	return config.reply(q, points, raw), nil
+}
+
+func (c Config) query(ctx context.Context, q *donav1.AnalysisQuery, promQL string) (points []point, raw []byte, err error) {
+	if raw, err = ask(ctx, q.GetPrometheusUrl(), promQL); err == nil {
+		points, err = readSeries(raw, c.AllowPartial)
+	}
+	return points, raw, err
 }
 
 func parseConfig(s *structpb.Struct) (c Config, err error) {
@@ -90,49 +93,30 @@ func (c Config) Check() error {
 // ratio evaluates the paired form. A healthy service has no error series at
 // all, so an absent numerator is 0; without traffic nothing is known, so an
 // absent or small denominator is MISSING.
-func ratio(ctx context.Context, q *donav1.AnalysisQuery, config Config) *pluginv1.EvaluateReply {
-	lower, err := ask(ctx, q.GetPrometheusUrl(), config.Denominator)
+func ratio(ctx context.Context, q *donav1.AnalysisQuery, config Config, preflight bool) *pluginv1.EvaluateReply {
+	lower, lowerRaw, err := config.query(ctx, q, config.Denominator)
 	if err != nil {
-		return missing("denominator: "+err.Error(), lower)
-	}
-	d, err := read(lower, config.AllowPartial)
-	switch {
-	case err != nil:
-		return missing("denominator: "+err.Error(), lower)
-	case math.IsInf(d, 0) || math.IsNaN(d):
-		return missing("denominator: nan: the value is "+number(d), lower)
-	case d < config.MinDenominator || d <= 0:
-		return missing(fmt.Sprintf("denominator is %s: it must be above 0 and at least %s", number(d), number(config.MinDenominator)), lower)
-	}
-	upper, err := ask(ctx, q.GetPrometheusUrl(), config.Numerator)
-	both := append(append(bytes.Clone(upper), '\n'), lower...)
-	if err != nil {
-		return missing("numerator: "+err.Error(), both)
-	}
-	n, err := read(upper, config.AllowPartial)
-	if errors.Is(err, errNoSeries) {
-		n, err = 0, nil
+		err = fmt.Errorf("denominator: %w", err)
+	} else if len(lower) == 1 {
+		err = config.checkDenominator(lower[0].value)
 	}
 	if err != nil {
-		return missing("numerator: "+err.Error(), both)
+		reply := fetch.Missing(err, lowerRaw)
+		if preflight && !reply.BackendError { // there is no traffic yet, but the numerator must be valid
+			if _, raw, err := config.query(ctx, q, config.Numerator); err != nil {
+				return fetch.Missing(fmt.Errorf("numerator: %w", err), raw)
+			}
+		}
+		return reply
 	}
-	return reply(n/d, nil, both)
-}
-
-// reply turns a reading into the plugin's answer.
-func reply(v float64, err error, raw []byte) *pluginv1.EvaluateReply {
-	switch {
-	case err != nil:
-		return missing(err.Error(), raw)
-	case math.IsNaN(v) || math.IsInf(v, -1):
-		return missing("nan: the value is "+number(v), raw)
-	case math.IsInf(v, 1):
-		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Value: v, HasValue: true,
-			Detail: "the value is +Inf, which exceeds any threshold", Evidence: fetch.Evidence(raw)}
+	upper, upperRaw, err := config.query(ctx, q, config.Numerator)
+	both := bytes.Join([][]byte{upperRaw, lowerRaw}, []byte("\n"))
+	if err != nil && !errors.Is(err, errNoSeries) {
+		return fetch.Missing(fmt.Errorf("numerator: %w", err), both)
 	}
-	return &pluginv1.EvaluateReply{Value: v, HasValue: true, Evidence: fetch.Evidence(raw)}
-}
-
-func missing(detail string, raw []byte) *pluginv1.EvaluateReply {
-	return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING, Detail: fetch.Line(detail), Evidence: fetch.Evidence(raw)}
+	ratios, err := config.divide(upper, lower)
+	if err != nil {
+		return fetch.Missing(err, both)
+	}
+	return config.reply(q, ratios, both)
 }

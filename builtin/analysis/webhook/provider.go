@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -33,23 +32,19 @@ func (Analysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 // Evaluate asks the endpoint once and returns what it says, or MISSING. Safe for
 // concurrent use.
 func Evaluate(ctx context.Context, config Config, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
-	timeout := fetch.Timeout
-	if ms := req.GetQuery().GetTimeoutMs(); ms > 0 {
-		timeout = time.Duration(ms) * time.Millisecond
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := fetch.WithTimeout(ctx, req.GetQuery())
 	defer cancel()
 	raw, err := ask(ctx, config, req)
 	if err != nil {
-		return missing(err, raw)
+		return fetch.Missing(err, raw)
 	}
 	a, err := decode(raw)
 	if err != nil {
-		return missing(err, raw)
+		return fetch.Missing(err, raw)
 	}
 	// What is late, cached or meant for somebody else says nothing of this step.
 	if a.rollout != req.GetRolloutId() || a.step != req.GetStepIndex() {
-		return missing(fmt.Errorf("another step: the response is for step %d of rollout %.32q, expected step %d of %q",
+		return fetch.Missing(fmt.Errorf("another step: the response is for step %d of rollout %.32q, expected step %d of %q",
 			a.step, a.rollout, req.GetStepIndex(), req.GetRolloutId()), raw)
 	}
 	return &pluginv1.EvaluateReply{Verdict: a.verdict, Value: a.value, HasValue: a.hasValue,
@@ -67,10 +62,6 @@ func detail(a answer) string {
 		}
 	}
 	return fetch.Line(a.detail)
-}
-
-func missing(err error, raw []byte) *pluginv1.EvaluateReply {
-	return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING, Detail: fetch.Line(err.Error()), Evidence: fetch.Evidence(raw)}
 }
 
 // ask sends one question and returns the raw answer.
@@ -93,9 +84,5 @@ func ask(ctx context.Context, config Config, req *pluginv1.EvaluateRequest) ([]b
 	r.Header = header
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Accept", "application/json")
-	raw, status, err := fetch.Do(r)
-	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("unreachable: the endpoint returned %d", status)
-	}
-	return raw, err
+	return fetch.OK(r, "endpoint")
 }

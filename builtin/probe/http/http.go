@@ -121,17 +121,16 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	r.Header.Set("User-Agent", "dodona-probe")
 	life, end := context.WithCancel(ctx)
 	defer end()
+	if len(req.GetExpectStatus()) > 0 {
+		c.ExpectStatus = req.GetExpectStatus()
+	}
 	client := p.client(life, c, address)
 	resp, err := client.Do(r)
 	if err != nil {
 		return failed(ctx, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	expect := c.ExpectStatus
-	if len(req.GetExpectStatus()) > 0 {
-		expect = req.GetExpectStatus()
-	}
-	if !good(uint32(resp.StatusCode), expect) {
+	if !good(uint32(resp.StatusCode), c.ExpectStatus) {
 		bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the endpoint returned %s", resp.Status)
 		if resp.StatusCode >= 100 && resp.StatusCode <= 599 {
 			bad.Status = uint32(resp.StatusCode)
@@ -183,6 +182,8 @@ func (p Probe) client(life context.Context, c Config, address string) *http.Clie
 			here := next.URL.Scheme == first.URL.Scheme &&
 				(strings.EqualFold(next.URL.Host, first.URL.Host) || c.Host != "" && strings.EqualFold(next.URL.Host, c.Host))
 			switch {
+			case slices.Contains(c.ExpectStatus, uint32(next.Response.StatusCode)):
+				return http.ErrUseLastResponse
 			case len(via) > maxRedirects:
 				return &redirect{text: fmt.Sprintf("more than %d redirects", maxRedirects)}
 			case !here:

@@ -68,19 +68,32 @@ func Follow(req *http.Request, via []*http.Request) error {
 // begins with the reason, "unreachable" or "bad body"; what was read of a body
 // may come with it.
 func Do(req *http.Request) (body []byte, status int, err error) {
-	resp, err := client.Do(req)
+	body, status, _, err = send(req)
+	return body, status, err
+}
+
+// send adds the credentials of the configured server that covers the URL, if any.
+func send(req *http.Request) (body []byte, status int, header http.Header, err error) {
+	s, err := serverFor(req.URL)
 	if err != nil {
-		return nil, 0, errors.New("unreachable: " + cause(err))
+		return nil, 0, nil, &Failure{Text: err.Error(), Permanent: true}
+	}
+	if s == nil {
+		s = &server{client: client}
+	}
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return nil, 0, nil, transportFailure(err)
 	}
 	defer resp.Body.Close()
 	body, err = io.ReadAll(io.LimitReader(resp.Body, MaxBody+1))
 	switch {
 	case err != nil:
-		return body, resp.StatusCode, errors.New("bad body: truncated response: " + cause(err))
+		err = &Failure{Text: "bad body: truncated response: " + cause(err)}
 	case len(body) > MaxBody:
-		return body, resp.StatusCode, fmt.Errorf("bad body: more than %d bytes", MaxBody)
+		err = &Failure{Text: fmt.Sprintf("bad body: more than %d bytes", MaxBody)}
 	}
-	return body, resp.StatusCode, nil
+	return s.redact(body), resp.StatusCode, resp.Header, err
 }
 
 // cause is the innermost reason of a failed request, without its URL, which may

@@ -50,14 +50,9 @@ func (d Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := d.resolve(ctx, host)
+	addresses, err := d.Resolve(ctx, host)
 	if err != nil {
 		return nil, err
-	}
-	for _, a := range addresses {
-		if err := d.Policy.check(a); err != nil {
-			return nil, err
-		}
 	}
 	addresses = addresses[:min(len(addresses), MaxAddresses)]
 	for i, a := range addresses {
@@ -70,6 +65,20 @@ func (d Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
 		}
 	}
 	return nil, err
+}
+
+// Resolve returns the addresses of a host, at least one, if the policy allows them all.
+func (d Dialer) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	addresses, err := d.resolve(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range addresses {
+		if err := d.Policy.check(a); err != nil {
+			return nil, err
+		}
+	}
+	return addresses, nil
 }
 
 func (d Dialer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
