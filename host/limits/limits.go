@@ -46,7 +46,11 @@ const (
 	AnalysisQueries = 16
 	QueryLen        = 4 << 10
 	URLLen          = 2 << 10
-	QueryTimeoutMS  = 5_000
+	QueryTimeoutMS  = 5_000 // Deprecated: use MaxQueryTimeoutMS.
+
+	MaxQueryTimeoutMS       = 60_000
+	MaxQueryIntervalSeconds = 3600
+
 	ReasonLen       = 4 << 10
 	TargetingRules  = 100   // as sdk/dona/match has it
 	TargetingValues = 1_000 // the same

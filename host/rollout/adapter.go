@@ -64,5 +64,33 @@ func (a *overPlugins) Evaluate(ctx context.Context, provider string, req *plugin
 	return Measurement{
 		Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
 		State: m.State, RetryAfter: m.RetryAfter, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+		failed: m.Failed, privateState: m.PrivateState,
 	}, nil
+}
+
+// availability and preflighter are optional parts of an Analyzer and of a Facade.
+type (
+	availability interface{ Available(provider string) error }
+	preflighter  interface {
+		Preflight(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) error
+	}
+)
+
+func (a *overPlugins) Available(provider string) error {
+	f, ok := a.facade.(availability)
+	if !ok {
+		return nil
+	}
+	err := f.Available(provider)
+	if errors.Is(err, plugins.ErrUnknown) {
+		return ErrUnknownProvider
+	}
+	return err
+}
+
+func (a *overPlugins) Preflight(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) error {
+	if f, ok := a.facade.(preflighter); ok {
+		return f.Preflight(ctx, provider, req)
+	}
+	return nil
 }

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -100,13 +102,14 @@ type Query struct {
 	MaxGiven bool
 	Timeout  time.Duration
 
+	interval     time.Duration
 	initialDelay time.Duration
 	failureLimit uint32
 	firstStep    int
 }
 
 // fresh is how long ago an answer may have been asked for and still count.
-func (q Query) fresh() time.Duration { return max(5*time.Second, 2*q.Timeout) }
+func (q Query) fresh() time.Duration { return max(5*time.Second, 2*q.Timeout) + q.interval }
 
 func (q Query) bound() string {
 	switch {
@@ -129,6 +132,8 @@ type Result struct {
 	Began   time.Time // store clock, when it was asked; zero = never
 	Wall    time.Time // the same instant on the wall clock, for people
 	Took    Measurement
+
+	host string // that measured
 }
 
 // Measurement is a provider's answer after the plugin boundary checked its
@@ -146,6 +151,9 @@ type Measurement struct {
 	Plugin  string // who answered, for the audit entry: name,
 	Version string // version
 	Digest  string // and hash of the binary; may be empty
+
+	failed       bool // the plugin or its backend failed
+	privateState bool // State must not be stored
 }
 
 // Check is one check as judged at one tick.
@@ -175,7 +183,7 @@ func (c Check) with(verdict Verdict, format string, args ...any) Check {
 func (c Check) proto() *donav1.AnalysisResult {
 	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider}
 	if !c.Began.IsZero() {
-		r.CheckedUnix = c.Result.Wall.Unix()
+		r.CheckedUnix, r.HostId = c.Result.Wall.Unix(), c.Result.host
 		if len(c.Result.Took.Evidence) > 0 {
 			digest := sha256.Sum256(c.Result.Took.Evidence)
 			r.EvidenceDigest = digest[:]
@@ -198,7 +206,8 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 		return c
 	}
 	c.Began = r.Began
-	if age := now.Sub(r.Began); age > q.fresh() {
+	// An error remains the reason while the query backs off.
+	if age := now.Sub(r.Began); age > q.fresh() && r.Took.Verdict != Missing {
 		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 		return c
 	}
@@ -206,6 +215,9 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 	c.noData = c.Verdict == Missing
 	if v := r.Took.Value; r.Took.HasValue && !math.IsNaN(v) && !math.IsInf(v, 0) {
 		c.Value, c.HasValue = v, true
+		if c.Verdict != Missing && (q.HasMin || q.HasMax) && q.Provider != sequentialProvider && !slices.Contains(strings.Fields(c.Detail), number(v)) {
+			c.Detail += "; value " + number(v)
+		}
 	}
 	return c
 }

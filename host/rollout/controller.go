@@ -289,9 +289,11 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 	s.evidence = Evidence{
 		Heartbeat: c.o.Heartbeat,
 		Counts:    Counts{Requests: s.counts.GetCanary().GetRequests(), Errors: s.counts.GetCanary().GetErrors()},
-		Results:   c.results(service, s.record),
 	}
 	if s.state.inStep() {
+		if s.evidence.Results, err = loadResults(tx, service, s.record); err != nil {
+			return nil, err
+		}
 		if s.evidence.Traffic, err = loadTraffic(tx, service, s.record, s.counts, c.o.WallClock()); err != nil {
 			return nil, err
 		}
@@ -354,6 +356,11 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if !d.Next.Phase.Live() {
 		if err := tx.IndexDelete(liveIndex, service); err != nil {
 			return nil, err
+		}
+		for i := range d.Next.Plan.Queries {
+			if err := tx.Delete(runKey(service, i)); err != nil {
+				return nil, err
+			}
 		}
 		if err := tx.Delete(openKey(service)); err != nil {
 			return nil, err

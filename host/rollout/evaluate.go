@@ -34,24 +34,12 @@ type evalKey struct {
 
 // evaluator asks one query, never twice at a time. Guarded by Controller.mu.
 type evaluator struct {
-	busy   bool
-	due    time.Time // not asked again before; by this process's monotonic clock
-	state  []byte    // what the provider handed over for the next time; the record's goes first
-	latest Result
-}
+	busy bool
+	due  time.Time // not asked again before; by this process's monotonic clock
 
-// results is the newest result of each query of a rollout; nil for those that
-// have none.
-func (c *Controller) results(service string, r *statev1.Rollout) []Result {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	out := make([]Result, len(r.GetSpec().GetAnalysis()))
-	for i := range out {
-		if e := c.evals[evalKey{service, r.GetId(), i}]; e != nil {
-			out[i] = e.latest
-		}
-	}
-	return out
+	// The plugin's last state, and whether it contains a secret. Used only while busy.
+	state   []byte
+	private bool
 }
 
 // evaluate starts every query of a running step that is due. An evaluator that
@@ -81,7 +69,7 @@ func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Ro
 		e.busy = true
 		c.wg.Go(func() {
 			defer func() { <-c.seats }()
-			c.ask(ctx, key, e)
+			c.ask(ctx, key, q, e)
 		})
 	}
 }
@@ -99,94 +87,59 @@ func (c *Controller) forget(live map[string]string) {
 	}
 }
 
-// ask evaluates a query once, against the step that runs now.
-func (c *Controller) ask(ctx context.Context, key evalKey, e *evaluator) {
-	req, result, timeout, err := c.question(ctx, key, e)
-	if err == nil && req == nil {
-		// The step is over, or the rollout another one: nothing to ask.
-		c.answered(key, e, nil, 0)
+// ask evaluates a query once if this host wins the claim, and shares the result.
+func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator) {
+	var wait time.Duration
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		e.busy, e.due = false, time.Now().Add(wait)
+	}()
+	req, result, err := c.claim(ctx, key, q, e.state)
+	if err != nil {
+		c.failed(ctx, "claim query", key.service, err)
+	}
+	if err != nil || req == nil {
 		return
 	}
-	if err == nil {
-		result.Took, err = c.call(ctx, req, timeout)
-	}
+	result.Took, err = c.call(ctx, req, q.Timeout)
 	if ctx.Err() != nil {
-		c.answered(key, e, nil, 0)
 		return
 	}
 	if err != nil {
-		state := e.keptState(c)
-		if req != nil {
-			state = req.GetState()
-		}
-		result.Took = Measurement{Verdict: Missing, Detail: why(err), State: state}
+		result.Took = Measurement{Verdict: Missing, Detail: why(err), State: req.GetState(), privateState: e.private, failed: true}
 	}
-	result.Took.Detail = line(result.Took.Detail)
-	c.answered(key, e, &result, result.Took.RetryAfter)
-}
-
-func (e *evaluator) keptState(c *Controller) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return e.state
-}
-
-func (c *Controller) answered(key evalKey, e *evaluator, result *Result, retry time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e.busy = false
-	e.due = time.Now().Add(max(minRetry, retry))
-	if result != nil {
-		e.latest, e.state = *result, result.Took.State
+	e.state, e.private = result.Took.State, result.Took.privateState
+	if wait, err = c.publish(ctx, key, q, result); err != nil {
+		c.failed(ctx, "save query result", key.service, err)
 	}
 }
 
-// question reads what a query is asked with; a nil request means that its step
-// does not run any more.
-func (c *Controller) question(ctx context.Context, key evalKey, e *evaluator) (req *pluginv1.EvaluateRequest, result Result, timeout time.Duration, err error) {
-	handed := e.keptState(c)
-	err = c.o.Store.View(ctx, func(tx store.ReadTx) error {
-		req = nil
-		var r statev1.Rollout
-		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil {
-			return err
-		}
-		if r.GetId() != key.rollout || !running(&r) {
-			return nil
-		}
-		counts, err := loadCounts(tx, key.service, &r)
-		if err != nil {
-			return err
-		}
-		traffic, err := loadTraffic(tx, key.service, &r, counts, c.o.WallClock())
-		if err != nil {
-			return err
-		}
-		plan := planOf(r.GetSpec())
-		// The record's state is the newest of all hosts, and survives a restart.
-		state := handed
-		if kept := r.GetAnalysisState(); key.query < len(kept) && len(kept[key.query]) > 0 {
-			state = kept[key.query]
-		}
-		q := asked(r.GetSpec(), key.query)
-		timeout = timeoutOf(q)
-		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock()}
-		req = &pluginv1.EvaluateRequest{
-			InstanceId: fmt.Sprintf("%s:%d", r.GetId(), key.query),
-			RolloutId:  r.GetId(), Service: key.service, Query: q,
-			CanaryVariant: r.GetSpec().GetCanaryVariant(), StableVariant: r.GetSpec().GetStableVariant(),
-			StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
-			StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
-			Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
-			State: state,
-		}
-		// Open streams count as served requests, unless they would hide failures.
-		if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
-			w.Requests += traffic.canaryOpen.streams()
-		}
-		return nil
-	})
-	return req, result, timeout, err
+// request builds the plugin's input for the current step.
+func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, state []byte) (*pluginv1.EvaluateRequest, error) {
+	counts, err := loadCounts(tx, key.service, r)
+	if err != nil {
+		return nil, err
+	}
+	traffic, err := loadTraffic(tx, key.service, r, counts, c.o.WallClock())
+	if err != nil {
+		return nil, err
+	}
+	plan, q := planOf(r.GetSpec()), asked(r.GetSpec(), key.query)
+	req := &pluginv1.EvaluateRequest{
+		InstanceId: fmt.Sprintf("%s:%d", r.GetId(), key.query),
+		RolloutId:  r.GetId(), Service: key.service, Query: q,
+		CanaryVariant: r.GetSpec().GetCanaryVariant(), StableVariant: r.GetSpec().GetStableVariant(),
+		StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
+		StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
+		Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
+		State: state,
+	}
+	// Open streams count as served requests, unless they would hide failures.
+	if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
+		w.Requests += traffic.canaryOpen.streams()
+	}
+	return req, nil
 }
 
 // call asks the provider, for no longer than the query's own timeout and slack.

@@ -99,7 +99,7 @@ func planOf(spec *donav1.StartRolloutRequest) Plan {
 	for _, q := range spec.GetAnalysis() {
 		p.Gate.CountsOnly = p.Gate.CountsOnly || providerOf(q) == sequentialProvider
 		p.Queries = append(p.Queries, Query{
-			Name: q.GetName(), Provider: providerOf(q), Timeout: timeoutOf(q),
+			Name: q.GetName(), Provider: providerOf(q), Timeout: timeoutOf(q), interval: seconds(q.GetIntervalSeconds()),
 			Max: q.GetMaxValue(), HasMax: !q.GetNoMaxValue(), MaxGiven: !q.GetNoMaxValue() && q.GetMaxValue() != 0,
 			Min: q.GetMinValue(), HasMin: hasMin(q),
 			initialDelay: seconds(q.GetInitialDelaySeconds()), failureLimit: q.GetFailureLimit(), firstStep: int(q.GetSkipSteps()),

@@ -77,6 +77,9 @@ func (c *Controller) Prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if err != nil {
 		return nil, err
 	}
+	if err := c.preflight(ctx, req); err != nil {
+		return nil, err
+	}
 	return &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: req, away: away}, nil
 }
 
@@ -144,12 +147,12 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 		var bad *ConfigError
 		switch {
 		case errors.Is(err, ErrUnknownProvider):
-			return nil, refusal.Field(at+".provider", "is %s: no analysis plugin has that name", limits.Quote(providerOf(q)))
+			return nil, refusal.Field(at+".provider", "is %s: no analysis plugin has that name on host %s", limits.Quote(providerOf(q)), c.o.HostID)
 		case errors.As(err, &bad):
 			return nil, refusal.Field(at+".config", "is invalid for %s: %s", limits.Quote(providerOf(q)), violations(bad))
 		case err != nil:
 			away = &refusal.Error{Kind: refusal.Unavailable, Field: at + ".provider", Reason: "plugin", Cause: err,
-				Text: fmt.Sprintf("is %s: the plugin is not running and cannot validate the query; try again", limits.Quote(providerOf(q)))}
+				Text: fmt.Sprintf("is %s: the plugin is not running on host %s and cannot validate the query; see dona plugin inspect", limits.Quote(providerOf(q)), c.o.HostID)}
 		case !own && q.GetNoMaxValue() && !hasMin(q):
 			return nil, refusal.Field(at+".no_max_value", "leaves the query without a bound, and %s gives no verdict of its own: set max_value or min_value", limits.Quote(providerOf(q)))
 		}

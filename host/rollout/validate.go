@@ -62,6 +62,9 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := checkTolerances(at, q, len(req.GetSteps())+len(req.GetSchedule())); err != nil {
 			return err
 		}
+		if err := checkInterval(at, q, req); err != nil {
+			return err
+		}
 		if p := gateOf(req).limit(); limitFromGate(q) && (p == 0 || p > 99*perPercent) {
 			return refusal.Field(at+".config", "has no limit, and a max_error_percent of %s cannot be tested: set config.limit, or an error limit between 0.01 and 99", percent(p))
 		}
@@ -69,6 +72,20 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 			return refusal.Field(at+".name", "%s is already used by analysis[%d]: names must be unique", limits.Quote(q.GetName()), first)
 		}
 		names[q.GetName()] = i
+	}
+	return nil
+}
+
+// checkInterval requires at least one measurement in each step that a query applies to.
+func checkInterval(at string, q *donav1.AnalysisQuery, req *donav1.StartRolloutRequest) error {
+	n, plan := q.GetIntervalSeconds(), planOf(req)
+	if n > limits.MaxQueryIntervalSeconds {
+		return refusal.Field(at+".interval_seconds", "must be at most %d, got %d", limits.MaxQueryIntervalSeconds, n)
+	}
+	for step := int(q.GetSkipSteps()); step < len(plan.Steps); step++ {
+		if d := plan.duration(step); seconds(n) > d {
+			return refusal.Field(at+".interval_seconds", "is %d, but step %d lasts only %s: shorten the interval", n, step+1, d)
+		}
 	}
 	return nil
 }
@@ -113,8 +130,8 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if err := checkSource(at, provider, q); err != nil {
 		return err
 	}
-	if t := q.GetTimeoutMs(); t > limits.QueryTimeoutMS {
-		return refusal.Field(at+".timeout_ms", "is %d: must be between 1 and %d, or 0 for the default of %d", t, limits.QueryTimeoutMS, defaultTimeout.Milliseconds())
+	if t := q.GetTimeoutMs(); t > limits.MaxQueryTimeoutMS {
+		return refusal.Field(at+".timeout_ms", "is %d: must be between 1 and %d, or 0 for the default of %d", t, limits.MaxQueryTimeoutMS, defaultTimeout.Milliseconds())
 	}
 	return checkBounds(at, q)
 }

@@ -1,0 +1,176 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// Hosts claim each evaluation in the store and publish its result there. A backend
+// therefore sees one request per interval, and all hosts decide on the same evidence.
+
+const (
+	// promptRetries is how many consecutive failures are retried without backoff.
+	promptRetries = 3
+	maxBackoff    = 30 * time.Second
+	// tickJitter keeps a tick that is slightly early from postponing an evaluation.
+	tickJitter = 250 * time.Millisecond
+)
+
+func runKey(service string, query int) string {
+	return "svc/" + service + "/query/" + strconv.Itoa(query)
+}
+
+func loadRun(tx store.ReadTx, key evalKey) (*statev1.QueryRun, error) {
+	run := new(statev1.QueryRun)
+	if _, err := store.Load(tx, runKey(key.service, key.query), run); err != nil || run.RolloutId != key.rollout {
+		return &statev1.QueryRun{RolloutId: key.rollout}, err
+	}
+	return run, nil
+}
+
+// loadResults returns the newest result of each query.
+func loadResults(tx store.ReadTx, service string, r *statev1.Rollout) ([]Result, error) {
+	results := make([]Result, len(r.GetSpec().GetAnalysis()))
+	for i := range results {
+		run, err := loadRun(tx, evalKey{service, r.GetId(), i})
+		if err != nil {
+			return nil, err
+		}
+		if m := run.Result; m != nil {
+			results[i] = Result{
+				Rollout: r.GetId(), Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId,
+				Took: Measurement{
+					Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
+					State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+				},
+			}
+		}
+	}
+	return results, nil
+}
+
+func (r Result) stored() *statev1.QueryResult {
+	m := r.Took
+	if len(m.State) > keptState || m.privateState {
+		m.State = nil
+	}
+	return &statev1.QueryResult{
+		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: toMS(r.Began), BeganUnixMs: toMS(r.Wall),
+		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: line(m.Detail), Evidence: m.Evidence,
+		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+	}
+}
+
+// mayClaim reports whether it is this host's turn. A host that measured successfully
+// goes first. One that failed goes last, because the cause may be its own settings.
+func (c *Controller) mayClaim(run *statev1.QueryRun, now time.Time) bool {
+	due := fromMS(run.DueMs)
+	switch mine := run.Owner == c.o.HostID; {
+	case toMS(now) < run.ClaimedMs: // the store's clock was set back
+		return true
+	case mine && run.Failures > 0:
+		due = due.Add(c.o.Tick)
+	case !mine && run.Failures == 0:
+		due = due.Add(2 * c.o.Tick)
+	}
+	return !now.Before(due)
+}
+
+// claim reserves the next evaluation. The request is nil if there is nothing for this
+// host to do. local is the plugin state that this host could not store.
+func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []byte) (req *pluginv1.EvaluateRequest, result Result, err error) {
+	var unavailable error
+	if a, ok := c.o.Analyzer.(availability); ok {
+		unavailable = a.Available(q.Provider)
+	}
+	var r statev1.Rollout
+	var run *statev1.QueryRun
+	// Read separately from the claim, which would conflict with every tick and report.
+	err = c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		req = nil
+		if run, err = loadRun(tx, key); err != nil || !c.mayClaim(run, tx.Now()) {
+			return err
+		}
+		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !running(&r) {
+			return err
+		}
+		state := run.Result.GetState()
+		if kept := r.GetAnalysisState(); run.Result == nil && key.query < len(kept) {
+			state = kept[key.query] // from a host that does not share results
+		}
+		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
+		result.Took.State = state
+		if len(state) == 0 && run.Owner == c.o.HostID {
+			state = local
+		}
+		req, err = c.request(tx, key, &r, state)
+		return err
+	})
+	if err != nil || req == nil {
+		return nil, result, err
+	}
+	won := false
+	err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
+		won = false
+		next, err := loadRun(tx, key)
+		if err != nil || next.ClaimedMs != run.ClaimedMs || next.DueMs != run.DueMs {
+			return err
+		}
+		if next.Result == nil { // do not recreate the record of a rollout that just ended
+			if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !running(&r) {
+				return err
+			}
+		}
+		switch last := next.Result; {
+		case unavailable == nil:
+			won = true
+			next.Owner, next.ClaimedMs, next.DueMs = c.o.HostID, toMS(result.Began), toMS(tx.Now().Add(q.Timeout+slack+minRetry))
+		case last.GetHostId() == c.o.HostID || tx.Now().Sub(fromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(fromMS(next.DueMs)) > 3*c.o.Tick:
+			// No host is measuring: report why, and leave the claim open.
+			result.Took.Verdict, result.Took.Detail = Missing, "plugin: "+c.unavailable(q.Provider, unavailable)
+			next.Result = result.stored()
+		default:
+			return nil
+		}
+		return store.Save(tx, runKey(key.service, key.query), next)
+	})
+	if !won {
+		req = nil
+	}
+	return req, result, err
+}
+
+func (c *Controller) unavailable(provider string, cause error) string {
+	if errors.Is(cause, ErrUnknownProvider) {
+		return fmt.Sprintf("%q is not installed on host %s", provider, c.o.HostID)
+	}
+	return fmt.Sprintf("%q is unavailable on host %s: %v", provider, c.o.HostID, cause)
+}
+
+// publish stores a result and returns the time until the next evaluation.
+func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result Result) (wait time.Duration, err error) {
+	err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
+		run, err := loadRun(tx, key)
+		if err != nil || run.Owner != c.o.HostID || run.ClaimedMs != toMS(result.Began) {
+			return err // the claim expired or the rollout ended
+		}
+		if run.Failures++; !result.Took.failed {
+			run.Failures = 0
+		}
+		wait = max(minRetry, result.Took.RetryAfter, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
+		if run.Failures > promptRetries {
+			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))
+		}
+		run.Result, run.DueMs = result.stored(), toMS(tx.Now().Add(wait))
+		return store.Save(tx, runKey(key.service, key.query), run)
+	})
+	return wait, err
+}
