@@ -88,10 +88,11 @@ type Host struct {
 	metrics  *prometheus.Registry
 	export   *telemetry.Exporter
 
-	stopping chan struct{}
-	fatal    chan error // the store gave up
-	alarms   alarm.Set
-	cluster  *cluster.Node
+	stopping    chan struct{}
+	fatal       chan error // the store gave up
+	alarms      alarm.Set
+	pluginState pluginState
+	cluster     *cluster.Node
 
 	waits atomic.Pointer[string] // why the host still waits for its store; nil = it does not
 	lost  func() snapshot.Gap    // what a fault of the store may have taken after clients have seen it
@@ -198,7 +199,7 @@ func (h *Host) wire() (err error) {
 		return err
 	}
 	h.planner = service.NewPlanner(h.plane, h.strategy, h.log.Named("planner"))
-	probes := newProbes(h.plugins)
+	probes := h.newProbes()
 	if err := h.openPool(actions, probes); err != nil {
 		return err
 	}
@@ -239,7 +240,7 @@ func (h *Host) wire() (err error) {
 		Store: h.store, Audit: h.ledger, Plane: h.plane, Sessions: h.sessions, Feeds: h.feeds, Rollouts: h.rollouts, Delivery: h.delivery,
 		Reports:  service.NewReports(h.plane, h.rollouts, time.Now, h.metrics),
 		Attester: &audit.Attester{Store: actions, Log: h.ledger, Signer: h.signer},
-		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Wall: time.Now, Stopping: h.stopping,
+		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Redact: h.redactPolicy, Wall: time.Now, Stopping: h.stopping,
 	}
 	h.pollAlarms()
 	edge := h.edge()
@@ -255,7 +256,7 @@ func (h *Host) wire() (err error) {
 func (h *Host) admin() *api.HostAdmin {
 	return &api.HostAdmin{
 		HostID: h.id, Version: Version, Store: h.store, Actions: audit.Guard(h.store), Audit: h.ledger, Sessions: h.sessions,
-		Plugins: h.plugins, Alarms: h.alarms.List, Stopping: h.stopping, Operate: h.storeOperations(),
+		Plugins: pluginAdmin{h.plugins, h}, Alarms: h.alarms.List, Stopping: h.stopping, Operate: h.storeOperations(),
 		Identities: h.issuer,
 	}
 }
@@ -313,6 +314,7 @@ func (h *Host) Run(ctx context.Context) error {
 		})
 	}
 	loop("sessions", h.sessions.Run)
+	loop("plugin inventory", h.runPluginInventory)
 	loop("rollouts", critical(h.rollouts.Run))
 	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)

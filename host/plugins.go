@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/builtin"
@@ -31,21 +33,15 @@ import (
 // newPlugins makes the plugin host from the configuration. What happens to
 // plugins goes into the host's own audit chain.
 func (h *Host) newPlugins() (*plugins.Host, error) {
+	settings, err := h.pluginSettings(h.config)
+	if err != nil {
+		return nil, err
+	}
 	o := plugins.Options{
 		Logger: h.log.Named("plugins"), HostVersion: Version, Builtins: builtin.All(), Registerer: h.metrics,
 		Backoff: plugins.Backoff{Min: h.config.PluginBackoff.Min, Max: h.config.PluginBackoff.Max},
-		Plugins: map[plugins.ID]plugins.PluginConfig{},
+		Plugins: settings,
 		OnEvent: h.record,
-	}
-	for id, p := range h.config.Plugins {
-		kind, name, _ := strings.Cut(id, "/")
-		o.Plugins[plugins.ID{Kind: plugins.Kind(kind), Name: name}] = plugins.PluginConfig{
-			Required: p.Required, Env: p.Env, Deadline: p.Deadline, MaxConcurrency: p.MaxConcurrency, OverrideBuiltin: p.OverrideBuiltin,
-			AddressSpace: p.AddressSpace, Restricted: p.Restricted,
-		}
-	}
-	if h.config.Dev {
-		allowLoopback(o)
 	}
 	for text, socket := range h.config.Attach {
 		kind, name, _ := strings.Cut(text, "/")
@@ -61,7 +57,7 @@ func (h *Host) newPlugins() (*plugins.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Catalog = dir
+	o.Catalog, h.pluginState.dir = dir, dir
 	return plugins.New(o)
 }
 
@@ -148,20 +144,27 @@ func (s *strategies) check(ctx context.Context, name string, config *structpb.St
 
 // probes is the checker's way to probe plugins.
 type probes struct {
-	facade *probe.Facade
-	host   *plugins.Host
+	facade       *probe.Facade
+	host         *plugins.Host
+	inconclusive inconclusive
 }
 
 var _ check.Prober = (*probes)(nil)
 
-func newProbes(p *plugins.Host) *probes { return &probes{facade: probe.New(p), host: p} }
+func (h *Host) newProbes() *probes {
+	p := &probes{facade: probe.New(h.plugins), host: h.plugins}
+	h.alarms.Poll("plugins", func() []string { return append(quarantineAlarms(h.plugins), p.inconclusive.alarms(time.Now())...) })
+	return p
+}
 
 func (p *probes) Check(ctx context.Context, name string, config *structpb.Struct, req *pluginv1.CheckRequest) (probe.Observation, error) {
 	// Started at its first use; until it is ready its checks are inconclusive.
 	if err := p.host.Ensure(plugins.KindProbe, name); err != nil {
 		return probe.Observation{}, err
 	}
-	return p.facade.Check(ctx, name, config, req)
+	o, err := p.facade.Check(ctx, name, config, req)
+	p.inconclusive.observe(checkedTarget{name, req.GetEndpointAddress() + req.GetProxy().GetProxyId(), req.GetLevel()}, o, time.Now())
+	return o, err
 }
 
 // Names implements check.Namer.
@@ -196,4 +199,15 @@ func judged(kind, name string, err error) error {
 	}
 	return &refusal.Error{Kind: refusal.Unavailable, Reason: "plugin", Cause: err,
 		Text: fmt.Sprintf("%s plugin %s is unavailable and has not started yet, so its config cannot be validated; see dona plugin list", kind, limits.Quote(name))}
+}
+
+// redactPolicy returns a policy for display, without the secrets in its plugin configurations.
+func (h *Host) redactPolicy(p *donav1.ServicePolicy) *donav1.ServicePolicy {
+	if p.GetProbeConfig() == nil && p.GetStrategyConfig() == nil {
+		return p
+	}
+	p = proto.CloneOf(p)
+	p.ProbeConfig = h.plugins.Redact(plugins.ID{Kind: plugins.KindProbe, Name: p.Probe}, p.ProbeConfig)
+	p.StrategyConfig = h.plugins.Redact(plugins.ID{Kind: plugins.KindStrategy, Name: cmp.Or(p.Strategy, service.DefaultStrategy)}, p.StrategyConfig)
+	return p
 }

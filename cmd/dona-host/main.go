@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 
@@ -71,8 +72,16 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		os.Exit(exitInterrupted)
 	}()
 
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
 	h, err := host.New(cfg, log)
 	if err == nil {
+		h.SetConfigLoader(func() (*config.Config, error) { return config.Load(file, environ, given) })
+		go func() {
+			for range hangups {
+				_ = h.ReloadPlugins(ctx) // it logs errors
+			}
+		}()
 		err = h.Run(ctx)
 	}
 	var by interrupt
@@ -90,6 +99,14 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		return exitInterrupted
 	}
 	return exitOK
+}
+
+// programVersion is the module version, if the build has one.
+func programVersion() string {
+	if info, ok := debug.ReadBuildInfo(); ok && strings.HasPrefix(info.Main.Version, "v") {
+		return info.Main.Version
+	}
+	return host.Version
 }
 
 func badConfig(stderr io.Writer, err error) int {
@@ -116,6 +133,9 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 			flags.String(s.Flag, "", "")
 		}
 	}
+	if len(args) == 1 && args[0] == "version" {
+		args = []string{"--version"}
+	}
 	err := flags.Parse(args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -129,7 +149,7 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 		return "", nil, true, exitUsage
 	}
 	if *version {
-		_, _ = fmt.Fprintln(stdout, "dona-host", host.Version)
+		_, _ = fmt.Fprintln(stdout, "dona-host", programVersion())
 		return "", nil, true, exitOK
 	}
 	given = map[string]string{}

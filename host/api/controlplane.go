@@ -23,6 +23,9 @@ import (
 type ControlPlane struct {
 	donav1.UnimplementedControlPlaneServer
 
+	// Redact removes secrets from a policy for display. Optional.
+	Redact func(*donav1.ServicePolicy) *donav1.ServicePolicy
+
 	Store    store.Store
 	Audit    *audit.Log
 	Plane    *service.Plane

@@ -38,8 +38,14 @@ const (
 var pluginKinds = []string{string(plugins.KindStrategy), string(plugins.KindProbe), string(plugins.KindAnalysis), string(plugins.KindUnknown)}
 
 // ListPlugins shows every plugin the host knows.
-func (s *HostAdmin) ListPlugins(context.Context, *donav1.ListPluginsRequest) (*donav1.ListPluginsReply, error) {
-	return &donav1.ListPluginsReply{Plugins: s.Plugins.List()}, nil
+func (s *HostAdmin) ListPlugins(ctx context.Context, _ *donav1.ListPluginsRequest) (*donav1.ListPluginsReply, error) {
+	reply := &donav1.ListPluginsReply{Plugins: s.Plugins.List()}
+	if cluster, ok := s.Plugins.(interface {
+		OtherHosts(context.Context) []*donav1.PluginStatus
+	}); ok {
+		reply.OtherHosts = cluster.OtherHosts(ctx)
+	}
+	return reply, nil
 }
 
 // ReloadPlugin replaces a plugin's process by a new one when that is proven. It

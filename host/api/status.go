@@ -78,6 +78,9 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 	if err != nil {
 		return nil, nil, err
 	}
+	if s.Redact != nil {
+		reply.Policy = s.Redact(reply.Policy)
+	}
 	reply.Watchers = s.watchers(name)
 	return reply, built, nil
 }

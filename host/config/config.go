@@ -106,6 +106,11 @@ type Plugin struct {
 
 	Restricted      bool // with less than the host's user may do
 	OverrideBuiltin bool // a file of the plugin directory runs in place of the built-in
+
+	EnvFrom   map[string]Secret // the entries of env that are references
+	Secrets   map[string]Secret // for references in writeOnly fields
+	ReadPaths []string          // readable in restricted mode
+	Servers   []PluginServer    // of the built-in HTTP analysis providers
 }
 
 // Setting is one row of the table.

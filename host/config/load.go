@@ -182,7 +182,7 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 var pluginKinds = []string{"analysis", "probe", "strategy"}
 
 // pluginSettings are those of a single plugin, as an error lists them.
-const pluginSettings = "deadline, env, maxAddressSpaceMiB, maxConcurrency, override_builtin, required, restricted"
+const pluginSettings = "deadline, env, maxAddressSpaceMiB, maxConcurrency, override_builtin, read_paths, required, restricted, secrets, servers"
 
 // under lists the words that may follow prefix.
 func under(settings map[string]Setting, prefix string) []string {
@@ -245,8 +245,7 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 			continue
 		}
 		seen[keyNode.Value] = true
-		if keyNode.Value == "env" {
-			p.Env = l.env(value, key)
+		if l.pluginCollection(&p, prefix, keyNode.Value, value) {
 			continue
 		}
 		if value.Kind != yaml.ScalarNode {
@@ -291,22 +290,4 @@ func (l *loader) truth(n *yaml.Node, key string) bool {
 		l.add(l.at(n), key, "must be true or false, got %q", short(n.Value))
 	}
 	return n.Value == "true"
-}
-
-func (l *loader) env(n *yaml.Node, key string) map[string]string {
-	if n.Kind != yaml.MappingNode {
-		l.add(l.at(n), key, "must be a mapping of names to values")
-		return nil
-	}
-	env := map[string]string{}
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		name, value := n.Content[i], n.Content[i+1]
-		if _, twice := env[name.Value]; twice || name.Value == "" || strings.ContainsAny(name.Value, "=\x00") ||
-			value.Kind != yaml.ScalarNode || strings.Contains(value.Value, "\x00") {
-			l.add(l.at(name), key+"."+short(name.Value), "must have a unique name without = or NUL, and a single value")
-			continue
-		}
-		env[name.Value] = value.Value
-	}
-	return env
 }

@@ -27,6 +27,7 @@ type queryFlags struct {
 	provider              []string
 	timeout               []string
 	delay, failures, skip []string
+	interval, config      []string
 	file                  string
 }
 
@@ -37,6 +38,8 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.min, "min", nil, "NAME=VALUE, lower bound of the query's result")
 	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, analysis plugin of the check (default prometheus); adds a check if no --query has that name")
 	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s)")
+	fl.StringArrayVar(&q.interval, "query-interval", nil, "NAME=DURATION, time between measurements (default 1s)")
+	fl.StringArrayVar(&q.config, "provider-config", nil, "NAME=JSON or NAME=@FILE, configuration of the check's plugin")
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "NAME=DURATION, wait this long before the query's first measurement")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "NAME=COUNT, breaching measurements tolerated per step (default 0)")
 	fl.StringArrayVar(&q.skip, "skip-steps", nil, "NAME=COUNT, leading steps in which the query does not apply")
@@ -103,6 +106,14 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 			query.Provider = value
 			return limits.Name(value)
 		}),
+		each("--query-interval", q.interval, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.IntervalSeconds, err = parseSeconds(value)
+			return err
+		}),
+		each("--provider-config", q.config, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.Config, err = a.readConfig("is invalid", value)
+			return err
+		}),
 		each("--initial-delay", q.delay, func(query *donav1.AnalysisQuery, value string) (err error) {
 			query.InitialDelaySeconds, err = parseSeconds(value)
 			return err
@@ -117,8 +128,8 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 		}),
 		each("--query-timeout", q.timeout, func(query *donav1.AnalysisQuery, value string) error {
 			d, err := time.ParseDuration(value)
-			if err != nil || d < time.Millisecond || d > limits.QueryTimeoutMS*time.Millisecond {
-				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.QueryTimeoutMS*time.Millisecond)
+			if err != nil || d < time.Millisecond || d > limits.MaxQueryTimeoutMS*time.Millisecond {
+				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.MaxQueryTimeoutMS*time.Millisecond)
 			}
 			query.TimeoutMs = uint32(d / time.Millisecond)
 			return nil

@@ -21,7 +21,8 @@ const reloadWait = 65 * time.Second
 func (a *app) pluginCommand() *cobra.Command {
 	return group("plugin", "Create, test, install and manage plugins",
 		a.pluginListCommand(), a.pluginInspectCommand(), a.pluginReloadCommand(), a.pluginResetCommand(), a.pluginLogsCommand(),
-		a.pluginNewCommand(), a.pluginTestCommand(), a.pluginInstallCommand(), a.pluginLockCommand(), a.pluginVerifyCommand())
+		a.pluginNewCommand(), a.pluginTestCommand(), a.pluginInstallCommand(), a.pluginLockCommand(), a.pluginVerifyCommand(),
+		a.pluginCallCommand(), a.pluginRemoveCommand())
 }
 
 // aboutPlugin is how the commands that take one name it.
@@ -45,7 +46,7 @@ func (a *app) pluginListCommand() *cobra.Command {
 					if len(reply.GetPlugins()) == 0 {
 						return []string{"the host at " + c.target + " has no plugins"}
 					}
-					return a.style().Plugins(reply.GetPlugins())
+					return append(a.style().Plugins(reply.GetPlugins()), a.style().PeerPlugins(reply.GetOtherHosts())...)
 				})
 			})
 		},
@@ -85,8 +86,10 @@ func (a *app) pluginInspectCommand() *cobra.Command {
 func (a *app) pluginReloadCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reload PLUGIN",
-		Short: "Restart a plugin without dropping calls",
-		Long: `Start a new plugin process and switch to it once it passes its startup checks. No
+		Short: "Reload the plugin settings and restart a plugin without dropping calls",
+		Long: `Read the host's plugin settings and secrets again; invalid ones change nothing.
+
+Start a new plugin process and switch to it once it passes its startup checks. No
 calls are dropped. If the new process fails, the old one keeps serving. Interrupting
 this command does not cancel the reload. The default --timeout is one minute.` + aboutPlugin,
 		Args: positional("PLUGIN"),

@@ -4,8 +4,15 @@ package cli
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 )
 
@@ -34,4 +41,27 @@ func judge(ctx context.Context, c conformance) (*judgement, error) {
 		return nil, failed("OUTPUT", "cannot encode the report as XML: %v", err)
 	}
 	return found, nil
+}
+
+func callPlugin(ctx context.Context, c pluginCall) (proto.Message, []string, error) {
+	target := plugintest.Command(c.plugin)
+	kind, name, _ := strings.Cut(c.plugin, "/")
+	if _, err := os.Stat(c.plugin); err != nil {
+		if kind != "analysis" && kind != "probe" {
+			return nil, nil, fmt.Errorf("%q is neither a file nor a built-in such as analysis/exec", c.plugin)
+		}
+		self, _ := os.Executable()
+		host, err := exec.LookPath(filepath.Join(filepath.Dir(self), "dona-host"))
+		if err != nil {
+			host, err = exec.LookPath("dona-host")
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("built-ins are part of dona-host: %w", err)
+		}
+		target = plugintest.Builtin(host, plugins.ID{Kind: plugins.Kind(kind), Name: name})
+	}
+	for name, value := range c.env {
+		target = target.With(plugintest.Env(name, value))
+	}
+	return plugintest.Call(ctx, target, c.evaluate, c.check)
 }

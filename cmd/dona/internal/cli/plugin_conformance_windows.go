@@ -1,5 +1,13 @@
 package cli
 
-import "context"
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+)
+
+func callPlugin(context.Context, pluginCall) (proto.Message, []string, error) {
+	return nil, nil, errNoHosts
+}
 
 func judge(context.Context, conformance) (*judgement, error) { return nil, errNoHosts }

@@ -70,19 +70,28 @@ func (a *app) pluginDir(flag string) (string, error) {
 func (a *app) pluginInstallCommand() *cobra.Command {
 	var dir string
 	var replace bool
+	var command commandFlags
 	cmd := &cobra.Command{
-		Use:   "install FILE [--replace]",
+		Use:   "install FILE [--replace] [--exec NAME [-- ARG...]]",
 		Short: "Install a plugin into the plugin directory",
 		Long: `Install a plugin under its name, version and platform. Other versions are kept. FILE
 is a program, a script, or a directory containing a script of the same name and its
 dependencies. A copy is run with --describe to read its name, version and kind.
 
-The host runs the plugin only after you pin it: dona plugin lock NAME.` + aboutPluginDir,
-		Args: positional("FILE"),
+The host runs the plugin only after you pin it: dona plugin lock NAME.
+
+With --exec, FILE is an ordinary script or program, such as a Nagios check. It is
+installed and pinned with its arguments, replacing any command of that name:
+
+  dona plugin install --exec web /usr/lib/nagios/plugins/check_http -- -I {{host}} -p {{port}}` + aboutPluginDir,
+		Args: command.args,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := a.pluginDir(dir)
 			if err != nil {
 				return err
+			}
+			if command.name != "" {
+				return command.install(cmd.Context(), a, dir, args)
 			}
 			p, err := installPlugin(cmd.Context(), dir, args[0], replace)
 			if err != nil {
@@ -102,6 +111,7 @@ The host runs the plugin only after you pin it: dona plugin lock NAME.` + aboutP
 		},
 	}
 	a.pluginDirFlag(cmd, &dir)
+	command.add(cmd)
 	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an installed version whose contents differ")
 	return cmd
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -32,12 +33,39 @@ func pluginDirFailed(err error) error {
 	return failed("PLUGIN", "%s", words)
 }
 
-// installPlugin makes the directory when there is none.
-func installPlugin(ctx context.Context, dir, file string, replace bool) (installedPlugin, error) {
+// createPluginDir opens the directory, creating it if necessary.
+func createPluginDir(dir string) (*external.Dir, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return installedPlugin{}, configuration("create the plugin directory: %v", err)
+		return nil, configuration("create the plugin directory: %v", err)
 	}
+	return openPluginDir(dir)
+}
+
+func installCommand(ctx context.Context, dir, name string, argv, env []string, networks []netip.Prefix) (digest string, err error) {
+	d, err := createPluginDir(dir)
+	if err != nil {
+		return "", err
+	}
+	c, err := d.InstallCommand(ctx, argv[0], external.Command{Name: name, Args: argv[1:], Env: env, Networks: networks})
+	if err != nil {
+		return "", pluginDirFailed(err)
+	}
+	return c.Digest, nil
+}
+
+func removePlugin(ctx context.Context, dir, name string, command bool) error {
 	d, err := openPluginDir(dir)
+	if err != nil {
+		return err
+	}
+	if err := d.Remove(ctx, name, command); err != nil {
+		return pluginDirFailed(err)
+	}
+	return nil
+}
+
+func installPlugin(ctx context.Context, dir, file string, replace bool) (installedPlugin, error) {
+	d, err := createPluginDir(dir)
 	if err != nil {
 		return installedPlugin{}, err
 	}

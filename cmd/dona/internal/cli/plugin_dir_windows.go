@@ -1,6 +1,15 @@
 package cli
 
-import "context"
+import (
+	"context"
+	"net/netip"
+)
+
+func installCommand(context.Context, string, string, []string, []string, []netip.Prefix) (string, error) {
+	return "", errNoHosts
+}
+
+func removePlugin(context.Context, string, string, bool) error { return errNoHosts }
 
 func installPlugin(context.Context, string, string, bool) (installedPlugin, error) {
 	return installedPlugin{}, errNoHosts

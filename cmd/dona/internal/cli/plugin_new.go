@@ -23,6 +23,7 @@ var pluginName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
 
 func (a *app) pluginNewCommand() *cobra.Command {
 	var checkout, module string
+	var api bool
 	cmd := &cobra.Command{
 		Use:   "new KIND NAME",
 		Short: "Create a Go module for a new plugin",
@@ -32,9 +33,9 @@ result is a Go module with a working program, a conformance test and a Makefile:
   dona plugin new analysis my-check
   cd my-check && make test
 
-The module builds against a Dodona source tree: --module-dir, DONA_MODULE_DIR, or the
-checkout whose bin/ contains this program, in that order. Its go.mod points to that
-tree with a "replace" directive and uses the same dependency versions.`,
+The module requires the Dodona version of this program. If there is a source tree
+(--module-dir, DONA_MODULE_DIR, or the checkout whose bin/ contains this program), go.mod
+points to it with a relative "replace" directive instead.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := positional("KIND", "NAME")(cmd, args); err != nil {
 				return err
@@ -48,7 +49,10 @@ tree with a "replace" directive and uses the same dependency versions.`,
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			o := scaffold.Options{Kind: args[0], Name: args[1], Module: module}
+			o := scaffold.Options{Kind: args[0], Name: args[1], Module: module, API: api, Version: scaffold.OwnVersion()}
+			if api && o.Kind != "analysis" {
+				return usage("--api applies only to analysis plugins")
+			}
 			if strings.ContainsAny(module, " \t\r\n\"'`()") {
 				return usage("--module is %s: must be a module path such as example.com/my-check", limits.Quote(module))
 			}
@@ -71,11 +75,12 @@ tree with a "replace" directive and uses the same dependency versions.`,
 		},
 	}
 	cmd.Flags().StringVar(&checkout, "module-dir", "", "Dodona source directory (default $"+moduleDirVariable+", or the checkout whose bin/ contains this program)")
+	cmd.Flags().BoolVar(&api, "api", false, "write an analysis that queries an HTTP API with a key")
 	cmd.Flags().StringVar(&module, "module", "", "path of the new module (default example.com/NAME)")
 	return cmd
 }
 
-// checkout finds the source that a new plugin is built with.
+// checkout finds the source that a new plugin is built with; empty if none is required.
 func (a *app) checkout(named string) (string, error) {
 	said := "--module-dir"
 	if named == "" {
@@ -97,6 +102,9 @@ func (a *app) checkout(named string) (string, error) {
 	}
 	dir := filepath.Dir(filepath.Dir(self))
 	if err != nil || scaffold.IsCheckout(dir) != nil {
+		if scaffold.OwnVersion() != "" {
+			return "", nil //nolint:nilerr // the module is downloaded instead
+		}
 		return "", configuration("plugin new: cannot find the Dodona source tree; set --module-dir or %s", moduleDirVariable)
 	}
 	return dir, nil

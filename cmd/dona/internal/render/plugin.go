@@ -25,6 +25,19 @@ func (s Style) Plugins(plugins []*donav1.PluginStatus) []string {
 	return t.lines(s)
 }
 
+// PeerPlugins is the table of the other hosts' plugins; empty if there are none.
+func (s Style) PeerPlugins(plugins []*donav1.PluginStatus) []string {
+	if len(plugins) == 0 {
+		return nil
+	}
+	t := &table{}
+	t.add("OTHER HOST", "KIND", "NAME", "STATE", "VERSION")
+	for _, p := range plugins {
+		t.add(Clean(p.GetHostId()), Clean(p.GetKind()), Clean(p.GetName()), Clean(p.GetState()), dash(p.GetVersion()))
+	}
+	return append([]string{""}, t.lines(s)...)
+}
+
 func pluginColor(state string) string {
 	switch state {
 	case "ready":
@@ -63,6 +76,10 @@ func (s Style) Plugin(p *donav1.PluginStatus, troubles []*donav1.PluginLogLine) 
 		{"required", required},
 	} {
 		out = append(out, fmt.Sprintf("%-11s %s", row[0], row[1]))
+	}
+	if n := p.GetFailedCalls(); n > 0 {
+		at := time.Unix(p.GetLastErrorUnix(), 0).Format(time.DateTime)
+		out = append(out, fmt.Sprintf("%-11s %d", "failures", n), fmt.Sprintf("%-11s %s %s", "last error", at, Clean(p.GetLastError())))
 	}
 	if len(troubles) > 0 {
 		out = append(out, "", "recent errors")

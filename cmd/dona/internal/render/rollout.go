@@ -207,7 +207,11 @@ func (s Style) checks(st *donav1.RolloutStatus) []string {
 	}
 	t.add("", "", "")
 	for _, a := range st.GetAnalysis() {
-		t.add(Verdict(a.GetVerdict()), Clean(a.GetName()), Clean(a.GetDetail()))
+		detail := a.GetDetail()
+		if host := a.GetHostId(); a.GetVerdict() != donav1.Verdict_VERDICT_PASS && !strings.Contains(detail, host) {
+			detail += " [host " + host + "]"
+		}
+		t.add(Verdict(a.GetVerdict()), Clean(a.GetName()), Clean(detail))
 	}
 	lines := t.lines(s)[1:]
 	if len(lines) == 0 {

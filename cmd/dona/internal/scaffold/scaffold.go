@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"text/template"
@@ -34,10 +35,28 @@ type Options struct {
 	Name     string // of the plugin and of its program
 	Module   string // path of the new module; empty = example.com/Name
 	Checkout string // folder with the source of this project, which the module is built with
+	Version  string // of this project, required by the module if Checkout is empty
+	API      bool   // an analysis that queries an HTTP API
+}
+
+// goVersion is the go directive of this project's go.mod.
+const goVersion = "1.26.0"
+
+// OwnVersion returns the module version of this program, or "" if it was built from
+// sources that have none.
+func OwnVersion() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok || info.Main.Path != Module || !strings.HasPrefix(info.Main.Version, "v") || strings.HasSuffix(info.Main.Version, "+dirty") {
+		return ""
+	}
+	return info.Main.Version
 }
 
 // files are what is written, and from which template.
 func (o Options) files() [][2]string {
+	if o.API {
+		o.Kind += "-api"
+	}
 	return [][2]string{
 		{"main.go", o.Kind + ".go.tmpl"}, {"main_test.go", "main_test.go.tmpl"},
 		{"Makefile", "Makefile.tmpl"}, {".gitignore", "gitignore.tmpl"},
@@ -50,12 +69,15 @@ func Write(dir string, o Options) (names []string, err error) {
 	if o.Module == "" {
 		o.Module = "example.com/" + o.Name
 	}
-	mod, sum, err := module(o)
+	mod, sum, err := module(dir, o)
 	if err != nil {
 		return nil, err
 	}
 	content := map[string][]byte{"go.mod": mod, "go.sum": sum}
-	names = []string{"go.mod", "go.sum"}
+	names = []string{"go.mod"}
+	if o.Checkout != "" {
+		names = append(names, "go.sum")
+	}
 	for _, f := range o.files() {
 		text, err := render(f[1], o)
 		if err != nil {
@@ -119,7 +141,11 @@ func IsCheckout(dir string) error {
 // module makes go.mod and go.sum. They take over the versions that the checkout was
 // tested with, so that nothing has to be resolved and no tool has to look anything
 // up but the modules themselves.
-func module(o Options) (mod, sum []byte, err error) {
+// Without a checkout there is only a go.mod, which the Makefile completes.
+func module(target string, o Options) (mod, sum []byte, err error) {
+	if o.Checkout == "" && o.Version != "" {
+		return fmt.Appendf(nil, "module %s\n\ngo %s\n\nrequire %s %s\n", o.Module, goVersion, Module, o.Version), nil, nil
+	}
 	dir, err := filepath.Abs(o.Checkout)
 	if err == nil {
 		err = IsCheckout(dir)
@@ -156,7 +182,7 @@ func module(o Options) (mod, sum []byte, err error) {
 		}
 	}
 	_, _ = fmt.Fprintf(&b, "\nrequire %s v0.0.0\n\n", Module)
-	_, _ = fmt.Fprintf(&b, "// To build against another checkout: go mod edit -replace %s=DIR\nreplace %s => %s\n\n", Module, Module, quoted(dir))
+	_, _ = fmt.Fprintf(&b, "// To build against another checkout: go mod edit -replace %s=DIR\nreplace %s => %s\n\n", Module, Module, quoted(relative(target, dir)))
 	_, _ = b.WriteString("require (\n")
 	for _, r := range required {
 		_, _ = fmt.Fprintf(&b, "\t%s // indirect\n", r)
@@ -171,4 +197,19 @@ func quoted(path string) string {
 		return strconv.Quote(path)
 	}
 	return path
+}
+
+// relative returns the path from the new module to the checkout. It stays absolute below
+// a symbolic link, where ".." depends on how the directory was entered.
+func relative(target, checkout string) string {
+	target, err := filepath.Abs(target)
+	if err != nil {
+		return checkout
+	}
+	parent, _ := filepath.EvalSymlinks(filepath.Dir(target))
+	rel, err := filepath.Rel(target, checkout)
+	if err != nil || parent != filepath.Dir(target) {
+		return checkout
+	}
+	return filepath.ToSlash(rel)
 }

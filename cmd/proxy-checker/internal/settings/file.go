@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
+	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/plugins"
@@ -11,6 +12,7 @@ import (
 
 // file is what the file says.
 type file struct {
+	name    string
 	control startup.ControlPlane
 	dir     string
 	drain   time.Duration
@@ -19,7 +21,7 @@ type file struct {
 
 // readFile reads a file, none when it has no name.
 func readFile(name string) (*file, error) {
-	f := &file{control: startup.ControlPlane{Key: "checkerTLS", Kind: "checker"}, drain: defaultDrain, plugins: map[plugins.ID]plugins.PluginConfig{}}
+	f := &file{name: name, control: startup.ControlPlane{Key: "checkerTLS", Kind: "checker"}, drain: defaultDrain, plugins: map[plugins.ID]plugins.PluginConfig{}}
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"checker": func(v strict.Value) {
@@ -45,18 +47,24 @@ func (f *file) readProbes(v strict.Value) {
 		}
 		var c plugins.PluginConfig
 		v.Fields(strict.Fields{
-			"env": func(v strict.Value) {
-				c.Env = map[string]string{}
-				v.Entries(64, func(key string, v strict.Value) {
-					var value string
-					v.String(&value, nil)
-					c.Env[key] = value
-				})
-			},
+			"env":              func(v strict.Value) { c.Env = f.readSecrets(v) },
+			"secrets":          func(v strict.Value) { c.Secrets = f.readSecrets(v) },
 			"deadline":         func(v strict.Value) { v.Duration(&c.Deadline, 100*time.Millisecond, time.Minute) },
 			"required":         func(v strict.Value) { v.Bool(&c.Required) },
 			"override_builtin": func(v strict.Value) { v.Bool(&c.OverrideBuiltin) },
 		})
 		f.plugins[plugins.ID{Kind: plugins.KindProbe, Name: name}] = c
 	})
+}
+
+// readSecrets reads a mapping whose values may refer to files or variables.
+func (f *file) readSecrets(v strict.Value) map[string]string {
+	values := map[string]string{}
+	v.Entries(64, func(key string, v strict.Value) {
+		var err error
+		if values[key], err = config.ReadSecret(v, f.name).Resolve(); err != nil {
+			v.Refuse("%s", err)
+		}
+	})
+	return values
 }

@@ -100,7 +100,7 @@ var serviceLimits = []limit{
 	{"step_seconds", fmt.Sprintf("%d to %d", limits.MinStepSeconds, limits.MaxStepSeconds)},
 	{"min_requests", limits.MaxMinRequests},
 	{"queries per rollout", fmt.Sprintf("%d, each at most %d KiB, its URL %d KiB", limits.AnalysisQueries, limits.QueryLen>>10, limits.URLLen>>10)},
-	{"query timeout", fmt.Sprintf("%d ms", limits.QueryTimeoutMS)},
+	{"query timeout", fmt.Sprintf("%d ms", limits.MaxQueryTimeoutMS)},
 	{"plugin configuration", fmt.Sprintf("%d KiB", limits.PluginConfigLen>>10)},
 	{"items per stats batch", limits.StatsItems},
 	{"item timestamp", fmt.Sprintf("at most %s ahead of the host's clock, at most %s behind it", short(limits.ReportAhead), short(limits.ReportBehind))},

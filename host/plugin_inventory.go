@@ -1,0 +1,152 @@
+package host
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	inventoryEvery = 2 * time.Second
+	// skewEvery is how many inventories pass between comparisons with other hosts.
+	skewEvery = 3
+)
+
+// runPluginInventory lists the installed plugins for the membership record, and raises
+// an alarm while the hosts differ.
+func (h *Host) runPluginInventory(ctx context.Context) error {
+	if !h.shared() {
+		return nil
+	}
+	tick := time.NewTicker(inventoryEvery)
+	defer tick.Stop()
+	for i := 0; ; i++ {
+		h.pluginState.installed.Store(h.installedPlugins())
+		if i%skewEvery == 0 {
+			h.checkPluginSkew(ctx)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+	}
+}
+
+func (h *Host) checkPluginSkew(ctx context.Context) {
+	hosts, err := h.peerPlugins(ctx)
+	if err != nil {
+		return // the store has its own alarm
+	}
+	hosts[h.id] = h.pluginState.installed.Load()
+	if skew := pluginSkew(hosts); len(skew) > 0 {
+		h.alarms.Raise("plugins/skew", "plugins differ between hosts: "+strings.Join(skew[:min(len(skew), 10)], "; "))
+	} else {
+		h.alarms.Clear("plugins/skew")
+	}
+}
+
+func (h *Host) installedPlugins() *statev1.HostPlugins {
+	all, dir := new(statev1.HostPlugins), h.pluginState.dir
+	if dir == nil {
+		return all
+	}
+	for _, p := range h.plugins.List() {
+		if p.Source != string(plugins.SourceFile) || p.Digest == "" || p.Kind == string(plugins.KindUnknown) {
+			continue
+		}
+		if p.Pid == 0 { // report what would start
+			file, err := dir.Look(plugins.ID{Kind: plugins.Kind(p.Kind), Name: p.Name})
+			if err != nil {
+				continue
+			}
+			p.Version = file.Version
+		}
+		all.Plugins = append(all.Plugins, &statev1.HostPlugin{Kind: p.Kind, Name: p.Name, Version: p.Version, Source: p.Source, State: p.State, Digest: p.Digest})
+	}
+	for _, name := range dir.Commands() {
+		if c, err := dir.Command(name); err == nil {
+			sum := sha256.Sum256(fmt.Appendf(nil, "%s %q", c.Digest, c.Args))
+			all.Plugins = append(all.Plugins, &statev1.HostPlugin{
+				Kind: "command", Name: name, Version: fmt.Sprintf("%x", sum[:4]), Source: string(plugins.SourceFile), State: string(plugins.StateReady), Digest: c.Digest,
+			})
+		}
+	}
+	return all
+}
+
+// peerPlugins returns the inventories of the other live hosts that report one.
+func (h *Host) peerPlugins(ctx context.Context) (hosts map[string]*statev1.HostPlugins, err error) {
+	err = h.store.View(ctx, func(tx store.ReadTx) error {
+		hosts = map[string]*statev1.HostPlugins{}
+		peers, err := h.cluster.Peers(tx)
+		for _, peer := range peers {
+			if peer.Installed != nil {
+				hosts[peer.Id] = peer.Installed
+			}
+		}
+		return err
+	})
+	return hosts, err
+}
+
+// pluginSkew describes each plugin that is missing or has another version on some host.
+// Digests of plugins are not compared, because they differ between platforms.
+func pluginSkew(hosts map[string]*statev1.HostPlugins) (lines []string) {
+	versions := map[string]map[string]string{} // by plugin and host
+	for host, installed := range hosts {
+		for _, p := range installed.GetPlugins() {
+			id := p.Kind + "/" + p.Name
+			if versions[id] == nil {
+				versions[id] = map[string]string{}
+			}
+			versions[id][host] = p.Version
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(versions)) {
+		var parts []string
+		distinct := map[string]bool{}
+		for _, host := range slices.Sorted(maps.Keys(hosts)) {
+			version, installed := versions[id][host]
+			if !installed {
+				version = "missing"
+			}
+			distinct[version], parts = true, append(parts, version+" on "+host)
+		}
+		if len(distinct) > 1 {
+			lines = append(lines, id+" is "+strings.Join(parts, ", "))
+		}
+	}
+	return lines
+}
+
+// OtherHosts lists the plugins of the other hosts; none while the store is unavailable.
+func (p pluginAdmin) OtherHosts(ctx context.Context) (list []*donav1.PluginStatus) {
+	if !p.host.shared() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	hosts, _ := p.host.peerPlugins(ctx)
+	for _, host := range slices.Sorted(maps.Keys(hosts)) {
+		theirs := hosts[host].Plugins
+		for _, x := range theirs {
+			list = append(list, &donav1.PluginStatus{HostId: host, Kind: x.Kind, Name: x.Name, Version: x.Version, Source: x.Source, State: x.State, Digest: x.Digest})
+		}
+		for _, own := range p.host.pluginState.installed.Load().GetPlugins() {
+			if !slices.ContainsFunc(theirs, func(x *statev1.HostPlugin) bool { return x.Kind == own.Kind && x.Name == own.Name }) {
+				list = append(list, &donav1.PluginStatus{HostId: host, Kind: own.Kind, Name: own.Name, State: "missing"})
+			}
+		}
+	}
+	return list
+}
