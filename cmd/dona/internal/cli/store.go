@@ -177,7 +177,8 @@ For Redis, back up the server's append-only directory, then use --archive-only.`
 				if a.json {
 					return a.object(map[string]any{"file": args[0], "bytes": size, "digest": digest})
 				}
-				return a.lines(fmt.Sprintf("wrote %s: %d bytes, %s", args[0], size, digest))
+				return a.lines(fmt.Sprintf("wrote %s: %d bytes, %s", args[0], size, digest),
+					"keys are not included: also copy ca/ and attestation.key from the data directory")
 			})
 		},
 	}
@@ -283,13 +284,20 @@ segments to DIR and changes nothing else.`,
 				return a.object(map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles})
 			}
 			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
-			if !got.Store {
-				return a.lines(archive)
-			}
 			if !got.Archive {
 				archive = "this backup does not include the audit archive; copy segments/ separately"
 			}
-			return a.lines(fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")), archive)
+			var lines []string
+			if got.Store {
+				lines = append(lines, fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")))
+			}
+			lines = append(lines, archive)
+			for _, key := range []string{"ca", "attestation.key"} {
+				if _, err := os.Stat(filepath.Join(dir, key)); err != nil {
+					lines = append(lines, filepath.Join(dir, key)+" is missing: backups contain no keys, so copy it first if the host had one")
+				}
+			}
+			return a.lines(lines...)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
