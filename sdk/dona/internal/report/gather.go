@@ -29,6 +29,7 @@ type gather struct {
 	exposures map[exposureKey]*exposed
 	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
+	gap       bool // an audit did not fit
 }
 
 type callKey struct {
@@ -98,7 +99,9 @@ func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	// reason than residency, there is nothing to prove.
 	if e.view.Constrained() && (e.denied || e.endpoint >= 0) {
 		k := auditKey{e.program, e.view, e.endpoint, e.denied, now.Unix(), clean(e.text, maxID)}
-		lost += count(g.audits, k, maxAudits)
+		if count(g.audits, k, maxAudits) > 0 {
+			lost, g.gap = lost+1, true
+		}
 	}
 	return lost
 }

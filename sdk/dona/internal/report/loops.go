@@ -93,6 +93,10 @@ func (r *Reporter) send() {
 			<-r.folded
 		}
 		if batch := r.take(); batch != nil {
+			// The host records a skipped number as a gap, once it has seen this reporter.
+			if sequence > 0 && len(batch.Audits) > 0 && r.gap.Swap(false) {
+				sequence++
+			}
 			sequence++
 			batch.Sequence = sequence
 			batch.ReporterId, _ = r.ID()
@@ -141,6 +145,9 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	}
 	r.next, r.applied = newGather(), map[string]standing{}
 	r.mu.Unlock()
+	if g.gap {
+		r.gap.Store(true)
+	}
 	b := &donav1.StatsBatch{Open: open}
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {

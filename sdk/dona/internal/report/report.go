@@ -62,6 +62,7 @@ type Reporter struct {
 	_        [64]byte      // all above is read by each event, what follows is written
 	dropped  atomic.Uint64 // beside what the rings lost
 	reported atomic.Uint64
+	gap      atomic.Bool // a residency decision was dropped, and no host knows yet
 
 	mu      sync.Mutex // guards next; a caller takes it only for a failure that found its queue full
 	next    *gather
@@ -131,6 +132,9 @@ func (r *Reporter) Stats() Stats {
 func (r *Reporter) Decision(p *decide.Program, res *decide.Result, unit, id string) {
 	e, at := r.claim(1)
 	if e == nil {
+		if !r.gap.Load() && res.View != nil && res.View.Constrained() {
+			r.gap.Store(true)
+		}
 		return
 	}
 	e.program, e.view = p, res.View

@@ -414,3 +414,25 @@ func TestReportSurvivesCertificateExpiry(t *testing.T) {
 		}
 	})
 }
+
+func TestDroppedDecisionsSkipASequenceNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box, p := &inbox{}, program(t)
+		r := start(box)
+		res := p.Decide(&decide.Request{})
+		for _, decisions := range []int{1, 1000, 1} { // 1,000 request IDs do not fit a batch
+			r.Decision(p, &res, "", "")
+			synctest.Wait() // the queue is now drained by a timer
+			for i := range decisions {
+				r.Decision(p, &res, "", time.Duration(i).String())
+			}
+			time.Sleep(5 * time.Second)
+		}
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if b := box.all(); r.Stats().Dropped == 0 || b[len(b)-1].Sequence != uint64(len(b)+1) {
+			t.Errorf("%d batches up to sequence %d, %+v", len(b), b[len(b)-1].Sequence, r.Stats())
+		}
+	})
+}
