@@ -3,6 +3,7 @@ package attest
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"strings"
 )
@@ -24,31 +25,101 @@ func PageName(n int) (report, signature string) {
 	return base + ".json", base + ".sig"
 }
 
-// ReadPages reads the reports of a folder in their order. nonce is nil when the
-// folder has none. An error is the file system's.
-func ReadPages(dir fs.FS) (pages []Page, nonce *string, err error) {
+// MaxReportBytes bounds a report file. Hosts produce at most 4 MiB.
+const MaxReportBytes = 16 << 20
+
+// maxSmallFile bounds a signature or nonce file.
+const maxSmallFile = 64 << 10
+
+// readFile reads a regular file. One that exceeds limit is a [*Fault].
+func readFile(dir fs.FS, name string, limit int64) ([]byte, error) {
+	info, err := fs.Stat(dir, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular(): // opening a FIFO would block
+		return nil, fmt.Errorf("%s is not a regular file", name)
+	case info.Size() > limit:
+		return nil, &Fault{Page: name, Cause: fmt.Sprintf("the file has %d bytes; the limit is %d", info.Size(), limit)}
+	}
+	f, err := dir.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	data := make([]byte, info.Size())
+	if _, err := io.ReadFull(f, data); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return data, nil
+}
+
+// ReadPage reads the n-th report of a directory, counting from 1.
+func ReadPage(dir fs.FS, n int) (p Page, err error) {
+	var signature string
+	p.Name, signature = PageName(n)
+	if p.Report, err = readFile(dir, p.Name, MaxReportBytes); err == nil {
+		p.Signature, err = readFile(dir, signature, maxSmallFile)
+	}
+	return p, err
+}
+
+// ReadNonce returns the nonce of a directory of reports, or nil if it has none.
+func ReadNonce(dir fs.FS) (*string, error) {
+	text, err := readFile(dir, NonceFile, maxSmallFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return new(strings.TrimSuffix(string(text), "\n")), nil
+}
+
+func eachPage(dir fs.FS, fn func(Page) error) error {
 	for n := 1; n <= maxPages; n++ {
-		name, sigName := PageName(n)
-		report, err := fs.ReadFile(dir, name)
-		if errors.Is(err, fs.ErrNotExist) && n > 1 {
+		p, err := ReadPage(dir, n)
+		if errors.Is(err, fs.ErrNotExist) && p.Report == nil && n > 1 {
 			break
 		}
 		if err != nil {
-			return nil, nil, err
+			return err
 		}
-		signature, err := fs.ReadFile(dir, sigName)
-		if err != nil {
-			return nil, nil, err
+		if err := fn(p); err != nil {
+			return err
 		}
-		pages = append(pages, Page{Name: name, Report: report, Signature: signature})
 	}
-	text, err := fs.ReadFile(dir, NonceFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return pages, nil, nil
-	}
-	if err != nil {
+	return nil
+}
+
+// ReadPages loads all reports of a directory into memory, in order. nonce is nil if the
+// directory has none. Use [VerifyDir] for attestations of any size.
+func ReadPages(dir fs.FS) (pages []Page, nonce *string, err error) {
+	if err := eachPage(dir, func(p Page) error { pages = append(pages, p); return nil }); err != nil {
 		return nil, nil, err
 	}
-	said := strings.TrimSuffix(string(text), "\n")
-	return pages, &said, nil
+	if nonce, err = ReadNonce(dir); err != nil {
+		return nil, nil, err
+	}
+	return pages, nonce, nil
+}
+
+// VerifyDir is [Verify] for the reports of a directory, which it reads one at a time. It
+// also checks the files in [EvidenceDir] against the entries that refer to them. An
+// error is a [*Fault], or the file system's.
+func VerifyDir(dir fs.FS, o Options) (*Result, error) {
+	v, evidence := verifier{o: o, decisions: newDecisions()}, evidenceCheck{dir: dir}
+	if err := eachPage(dir, func(p Page) error {
+		if err := v.add(p); err != nil {
+			return err
+		}
+		return evidence.report(v.last)
+	}); err != nil {
+		return nil, err
+	}
+	r, err := v.finish()
+	if err == nil {
+		evidence.describe(r)
+	}
+	return r, err
 }

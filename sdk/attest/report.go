@@ -198,7 +198,8 @@ func Parse(raw []byte) (*Report, error) {
 		if entries, ok = bytes.CutSuffix(entries, []byte("\n")); !ok {
 			return bad("the last entry is not on its own line")
 		}
-		r.Entries = bytes.Split(entries, []byte("\n"))
+		// No entry is shorter than its hash. The limit keeps blank lines from using up memory.
+		r.Entries = bytes.SplitN(entries, []byte("\n"), len(entries)/hashLen+2)
 	}
 	for i, e := range r.Entries {
 		last := i == len(r.Entries)-1
@@ -230,7 +231,8 @@ func (r *Report) misplaced(i int) error {
 
 // firstDifference says in which line two texts differ.
 func firstDifference(got, want []byte) string {
-	g, w := bytes.Split(got, []byte("\n")), bytes.Split(want, []byte("\n"))
+	w := bytes.Split(want, []byte("\n"))
+	g := bytes.SplitN(got, []byte("\n"), len(w)+1)
 	for i := range min(len(g), len(w)) {
 		if !bytes.Equal(g[i], w[i]) {
 			return fmt.Sprintf("line %d is %.80q, expected %.80q", i+1, g[i], w[i])

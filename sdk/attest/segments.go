@@ -3,6 +3,7 @@ package attest
 import (
 	"bufio"
 	"cmp"
+	"compress/gzip"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 const MaxLine = 64 << 10
 
 // Segment is the name of the file that holds entries first to last of a chain,
-// below the folder of that chain's name.
+// below the folder of that chain's name. A compressed segment has the suffix .gz as well.
 func Segment(first, last uint64) string { return fmt.Sprintf("%d-%d.ndjson", first, last) }
 
 // Segments is a chain as far as it is in segment files.
@@ -46,7 +47,10 @@ type segment struct {
 func VerifySegments(dir fs.FS, trustDomain string) ([]Segments, error) {
 	chains := map[string][]segment{}
 	err := fs.WalkDir(dir, ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || path.Ext(name) != ".ndjson" {
+		if err == nil && !d.IsDir() && strings.HasSuffix(name, EvidenceSuffix) {
+			return verifyEvidenceArchive(dir, name)
+		}
+		if err != nil || d.IsDir() || path.Ext(strings.TrimSuffix(name, ".gz")) != ".ndjson" {
 			return err
 		}
 		s, ok := parseSegment(name)
@@ -76,12 +80,13 @@ func VerifySegments(dir fs.FS, trustDomain string) ([]Segments, error) {
 }
 
 func parseSegment(name string) (s segment, ok bool) {
-	base := strings.TrimSuffix(path.Base(name), ".ndjson")
+	plain := strings.TrimSuffix(path.Base(name), ".gz")
+	base := strings.TrimSuffix(plain, ".ndjson")
 	first, last, found := strings.Cut(base, "-")
 	a, err1 := strconv.ParseUint(first, 10, 64)
 	b, err2 := strconv.ParseUint(last, 10, 64)
 	s = segment{name, a, b}
-	return s, found && err1 == nil && err2 == nil && a >= 1 && a <= b && path.Base(name) == Segment(a, b)
+	return s, found && err1 == nil && err2 == nil && a >= 1 && a <= b && plain == Segment(a, b)
 }
 
 func verifyChain(dir fs.FS, folder string, files []segment, trustDomain string) (Segments, error) {
@@ -145,7 +150,14 @@ func eachLine(dir fs.FS, name string, fn func(raw []byte) error) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	in := bufio.NewReaderSize(f, MaxLine+1)
+	var text io.Reader = f
+	compressed := path.Ext(name) == ".gz"
+	if compressed {
+		if text, err = gzip.NewReader(f); err != nil {
+			return &Fault{Cause: "cannot decompress: " + err.Error()}
+		}
+	}
+	in := bufio.NewReaderSize(text, MaxLine+1)
 	for {
 		raw, err := in.ReadSlice('\n')
 		switch {
@@ -155,6 +167,8 @@ func eachLine(dir fs.FS, name string, fn func(raw []byte) error) error {
 			return &Fault{Cause: "the last line is truncated: it has no line break"}
 		case errors.Is(err, bufio.ErrBufferFull):
 			return &Fault{Cause: fmt.Sprintf("a line has more than %d bytes", MaxLine)}
+		case err != nil && compressed:
+			return &Fault{Cause: "cannot decompress: " + err.Error()}
 		case err != nil:
 			return err
 		}
@@ -162,4 +176,16 @@ func eachLine(dir fs.FS, name string, fn func(raw []byte) error) error {
 			return err
 		}
 	}
+}
+
+func verifyEvidenceArchive(dir fs.FS, name string) error {
+	f, err := dir.Open(name)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	if err := ReadEvidenceArchive(f, func(string, []byte) {}); err != nil {
+		return &Fault{Page: name, Cause: "invalid evidence archive: " + err.Error()}
+	}
+	return nil
 }

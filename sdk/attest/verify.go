@@ -51,6 +51,9 @@ type Result struct {
 	Checked     []string // what holds, a sentence each
 	NotProvable []string // what this attestation does not show, a sentence each
 	Now         Seen     // what to remember
+
+	// References to evidence whose file [VerifyDir] verified, or did not find.
+	Evidence, MissingEvidence uint64
 }
 
 // Verify checks an attestation: for each page the signature with the key of the
@@ -65,20 +68,28 @@ func Verify(pages []Page, o Options) (*Result, error) {
 	}
 	v := verifier{o: o, decisions: newDecisions()}
 	for _, p := range pages {
-		if err := v.page(p); err != nil {
-			var f *Fault
-			if errors.As(err, &f) && f.Page == "" {
-				f.Page = p.Name
-			}
+		if err := v.add(p); err != nil {
 			return nil, err
 		}
 	}
-	last := v.last
-	if last.NextSeq != 0 {
-		return nil, &Fault{Page: pages[len(pages)-1].Name, Chain: last.Service, Seq: last.NextSeq,
+	return v.finish()
+}
+
+func (v *verifier) add(p Page) error {
+	v.pages, v.pageName = v.pages+1, p.Name
+	err := v.page(p)
+	if f, ok := errors.AsType[*Fault](err); ok && f.Page == "" {
+		f.Page = p.Name
+	}
+	return err
+}
+
+func (v *verifier) finish() (*Result, error) {
+	if v.last.NextSeq != 0 {
+		return nil, &Fault{Page: v.pageName, Chain: v.last.Service, Seq: v.last.NextSeq,
 			Cause: "is missing: the report continues at this entry, but there is no further report"}
 	}
-	return v.result(len(pages))
+	return v.result(v.pages)
 }
 
 type verifier struct {
@@ -91,6 +102,8 @@ type verifier struct {
 	gaps      uint64
 	seenHash  string // of the entry that is remembered, once it is passed
 	decisions *decisions
+	pages     int
+	pageName  string // of last
 }
 
 func (v *verifier) page(p Page) error {
@@ -342,7 +355,7 @@ func (v *verifier) result(pages int) (*Result, error) {
 	case r.Entries == 0:
 		open("anything about entries: the requested range is empty")
 	case r.FirstSeq > 1 && r.Older != nil:
-		open("events up to entry %d: they are archived in segment files (%s on the host); run dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
+		open("events up to entry %d: they are archived in segment files (%s on the host) or have expired; run dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
 	case r.FirstSeq > 1:
 		open("events before entry %d: they were not requested or are not included", r.FirstSeq)
 	}
