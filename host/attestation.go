@@ -41,8 +41,10 @@ func (h *Host) openSigner(ctx context.Context) error {
 	file, own := h.config.AttestationKey, h.config.AttestationKey == ""
 	if own {
 		file = filepath.Join(h.config.DataDir, ownSigner)
+		h.signer, err = audit.OpenSigner(file, have.GetKeyId() == "" || h.config.Dev)
+	} else {
+		h.signer, err = audit.ReadSigner(file)
 	}
-	h.signer, err = audit.OpenSigner(file, own && (have.GetKeyId() == "" || h.config.Dev))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: attestation key %s is missing, but this store's reports are signed with %s; restore the key, or replace a lost key with dona-host operator --new-attestation-key", store.ErrRefused, file, have.GetKeyId())
 	}
@@ -92,14 +94,6 @@ func (h *Host) forgetSigner(ctx context.Context, actor string) error {
 
 func (h *Host) summarize(ctx context.Context) error {
 	return h.ledger.RunSummaries(ctx, h.store, cmp.Or(h.config.AuditSummaryInterval, time.Minute), h.log.Named("audit"))
-}
-
-// retention moves old audit entries out of the store.
-func (h *Host) retention() *audit.Retention {
-	return audit.NewRetention(audit.RetainOptions{
-		Store: audit.Guard(h.store), Log: h.ledger, Chains: h.plane.Services, Dir: h.config.DataDir,
-		Keep: h.config.AuditKeep, MaxEntries: h.config.AuditMaxEntries, Logger: h.log.Named("audit"),
-	})
 }
 
 // recordSigner has the store keep the name of the key, once.

@@ -68,6 +68,7 @@ type Host struct {
 	ledger   *audit.Log
 	signer   *audit.Signer
 	scrub    *audit.Scrub
+	archive  *audit.Retention
 	plane    *service.Plane
 	plugins  *plugins.Host
 	sessions *session.Registry
@@ -189,6 +190,7 @@ func (h *Host) wire() (err error) {
 
 	actions := audit.Guard(h.store) // what acts goes through here
 	h.plane = service.New(actions, h.ledger, h.id)
+	h.archive = h.newArchive()
 	every := 10 * time.Minute
 	if h.shared() {
 		every = time.Hour // each host reads all of it over the network
@@ -239,7 +241,7 @@ func (h *Host) wire() (err error) {
 	h.control = &api.ControlPlane{
 		Store: h.store, Audit: h.ledger, Plane: h.plane, Sessions: h.sessions, Feeds: h.feeds, Rollouts: h.rollouts, Delivery: h.delivery,
 		Reports:  service.NewReports(h.plane, h.rollouts, time.Now, h.metrics),
-		Attester: &audit.Attester{Store: actions, Log: h.ledger, Signer: h.signer},
+		Attester: &audit.Attester{Store: actions, Log: h.ledger, Signer: h.signer, Archive: h.archive},
 		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Redact: h.redactPolicy, Wall: time.Now, Stopping: h.stopping,
 	}
 	h.pollAlarms()
@@ -257,7 +259,7 @@ func (h *Host) admin() *api.HostAdmin {
 	return &api.HostAdmin{
 		HostID: h.id, Version: Version, Store: h.store, Actions: audit.Guard(h.store), Audit: h.ledger, Sessions: h.sessions,
 		Plugins: pluginAdmin{h.plugins, h}, Alarms: h.alarms.List, Stopping: h.stopping, Operate: h.storeOperations(),
-		Identities: h.issuer,
+		Identities: h.issuer, Archive: h.archive,
 	}
 }
 
@@ -326,7 +328,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("collector", h.collect)
 	loop("gap", func(ctx context.Context) error { return h.cluster.CloseGap(ctx, h.config.RestartGrace) })
 	loop("members", func(ctx context.Context) error {
-		return h.cluster.RunMembership(ctx, h.grpcListener.Addr().String(), h.authorities)
+		return h.cluster.RunMembership(ctx, h.advertisedAddress(), h.authorities)
 	})
 	loop("adoptions", h.cluster.RecordAdoptions)
 	loop("replicas", h.cluster.RecordReplicas)
@@ -334,7 +336,8 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("reports", h.control.Reports.Run)
 	loop("audit summaries", h.summarize)
 	loop("scrub", h.scrub.Run)
-	loop("retention", h.retention().Run)
+	loop("retention", h.retain)
+	loop("archive sync", h.archive.RunSync)
 	go func() { failed <- h.grpc.Serve(h.grpcListener) }()
 	h.http = h.newHTTP(h.allRoutes()) // with the identity that there is by now
 	go func() { failed <- h.serveHTTP(h.httpListener) }()

@@ -124,13 +124,17 @@ func reporter(ctx context.Context) service.Reporter {
 // GetAttestation returns a signed report of a service's audit chain, or of the
 // host's own.
 func (s *ControlPlane) GetAttestation(ctx context.Context, req *donav1.AttestationRequest) (*donav1.AttestationReply, error) {
-	report, signature, err := s.Attester.Report(ctx, actor(ctx), audit.Question{
+	signed, err := s.Attester.Attest(ctx, actor(ctx), audit.Question{
 		Chain: req.Service, FromUnix: req.FromUnix, ToUnix: req.ToUnix, FromSeq: req.FromSeq, Nonce: req.Nonce, MaxEntries: req.MaxEntries,
+		Evidence: req.IncludeEvidence,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &donav1.AttestationReply{ReportJson: report, Signature: signature, SignerPublicKeyPem: s.Attester.Signer.PublicPEM()}, nil
+	return &donav1.AttestationReply{
+		ReportJson: signed.Report, Signature: signed.Signature, SignerPublicKeyPem: s.Attester.Signer.PublicPEM(),
+		Evidence: signed.Evidence, Omitted: signed.Omitted,
+	}, nil
 }
 
 // SetFlag sets or deletes a flag.

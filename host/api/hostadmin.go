@@ -30,6 +30,7 @@ type HostAdmin struct {
 
 	Operate    StoreOperations
 	Identities *identity.Issuer // nil: this host issues none, or waits for its store
+	Archive    *audit.Retention // nil while the host waits for its store
 }
 
 // GetHost shows what this host is and how it is. It answers while the store does not.

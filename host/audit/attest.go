@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"strconv"
 
@@ -35,14 +36,13 @@ type Question struct {
 	FromSeq    uint64
 	Nonce      string
 	MaxEntries uint32 // 0 = ReportEntries
+	Evidence   bool   // return the evidence too; it counts towards ReportBytes
 }
 
 // Check refuses a question that alone is wrong.
 func (q Question) Check() error {
-	if q.Chain != HostChain && q.Chain != PoolChain {
-		if err := limits.Service(q.Chain); err != nil {
-			return refusal.Field("service", "%v; %s and %s are also accepted", err, HostChain, PoolChain)
-		}
+	if err := checkChain("service", q.Chain); err != nil {
+		return err
 	}
 	const most = math.MaxInt64 / 1000
 	switch {
@@ -62,9 +62,10 @@ func (q Question) Check() error {
 
 // An Attester makes signed reports of the chains of one store.
 type Attester struct {
-	Store  store.Store // guarded, see Guard
-	Log    *Log
-	Signer *Signer
+	Store   store.Store // guarded, see Guard
+	Log     *Log
+	Signer  *Signer
+	Archive *Retention // nil leaves out archived entries
 }
 
 // Report returns a signed report: the smallest run of entries without gaps that
@@ -75,31 +76,83 @@ type Attester struct {
 //
 // It refuses as the package refusal says; a chain that does not hold is not signed.
 func (a *Attester) Report(ctx context.Context, actor string, q Question) (report, signature []byte, err error) {
+	signed, err := a.Attest(ctx, actor, q)
+	return signed.Report, signed.Signature, err
+}
+
+// An Attestation is one signed report and the data that accompanies it.
+type Attestation struct {
+	Report, Signature []byte
+	Evidence          [][]byte
+	Omitted           string // which requested entries are unavailable, and where they are
+}
+
+// continuation identifies the request for a report's next page.
+type continuation struct {
+	nonce string
+	seq   uint64
+}
+
+// Attest is [Attester.Report] with evidence. It chains pending counts first.
+func (a *Attester) Attest(ctx context.Context, actor string, q Question) (Attestation, error) {
 	if err := q.Check(); err != nil {
-		return nil, nil, err
+		return Attestation{}, err
 	}
-	if err := a.Log.Summarize(ctx, a.Store, q.Chain); err != nil {
-		return nil, nil, err
+	// If every page added summaries, small pages would never reach the head.
+	if !a.Log.nextPage.CompareAndDelete(q.Chain, continuation{q.Nonce, q.FromSeq}) {
+		if err := a.Log.Summarize(ctx, a.Store, q.Chain); err != nil {
+			return Attestation{}, err
+		}
 	}
-	for range 3 {
-		r, newest, err := a.read(ctx, q)
-		if err != nil {
-			return nil, nil, err
+	for range 5 {
+		if signed, err := a.attempt(ctx, actor, q); !errors.Is(err, errMoved) {
+			return signed, err
 		}
-		if err := r.Complete(); err != nil {
-			return nil, nil, damaged(err)
-		}
-		err = a.issue(ctx, actor, r, q.FromSeq > 1 && newest.Kind == "attestation.issued" && newest.Actor == actor)
-		if errors.Is(err, errMoved) {
-			continue
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		report = r.Encode()
-		return report, a.Signer.sign(report), nil
 	}
-	return nil, nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Text: "the store rolled back entries while the report was being generated; try again"}
+	return Attestation{}, &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Text: "the store rolled back entries or archived them while the report was being generated; try again"}
+}
+
+func (a *Attester) attempt(ctx context.Context, actor string, q Question) (signed Attestation, err error) {
+	run := newRun(q)
+	r, newest, err := a.read(ctx, run)
+	if err != nil {
+		return signed, err
+	}
+	if err := r.Complete(); err != nil {
+		return signed, damaged(err)
+	}
+	if q.Evidence {
+		if signed.Evidence, err = a.evidence(ctx, run, evidenceNames(r.Entries)); err != nil {
+			return signed, err
+		}
+	}
+	if err := a.issue(ctx, actor, r, q.FromSeq > 1 && newest.Kind == "attestation.issued" && newest.Actor == actor); err != nil {
+		return signed, err
+	}
+	if r.NextSeq != 0 {
+		a.Log.nextPage.Store(q.Chain, continuation{q.Nonce, r.NextSeq})
+	}
+	signed.Report, signed.Omitted = r.Encode(), run.omitted
+	signed.Signature = a.Signer.sign(signed.Report)
+	return signed, nil
+}
+
+// evidence returns the named items that exist in the run's segments or in the store.
+func (a *Attester) evidence(ctx context.Context, run *run, names []string) (items [][]byte, err error) {
+	found, err := storedEvidence(ctx, a.Store, run.q.Chain, names)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(found, run.evidence)
+	for _, name := range names {
+		if data, ok := found[name]; ok {
+			items = append(items, data)
+		}
+	}
+	if len(items) < len(names) && errors.Is(a.Log.missingEntry(ctx, a.Store, run.q.Chain, run.firstStored), errMoved) {
+		return nil, errMoved // the evidence was archived after its entries were read
+	}
+	return items, nil
 }
 
 // damaged refuses what rests on a chain that does not hold.
@@ -111,11 +164,12 @@ func damaged(cause error) error {
 const page = 1000
 
 // read collects the run of entries, and looks at the newest one.
-func (a *Attester) read(ctx context.Context, q Question) (r *attest.Report, newest attest.Entry, err error) {
+func (a *Attester) read(ctx context.Context, run *run) (r *attest.Report, newest attest.Entry, err error) {
+	q := run.q
 	r = &attest.Report{
 		TrustDomain: a.Log.trustDomain, Service: q.Chain, Nonce: q.Nonce, FromUnix: q.FromUnix, ToUnix: q.ToUnix, KeyID: a.Signer.KeyID(),
 	}
-	run := newRun(q)
+	var archived catalog
 	var headHash [32]byte
 	var oldest uint64
 	err = a.Store.View(ctx, func(tx store.ReadTx) error {
@@ -130,6 +184,11 @@ func (a *Attester) read(ctx context.Context, q Question) (r *attest.Report, newe
 		oldest = 1
 		if r.Older != nil {
 			oldest = r.Older.LastSeq + 1
+		}
+		if a.Archive != nil && r.Older != nil && q.FromSeq < oldest {
+			if archived, err = a.Log.catalog(tx, q.Chain); err != nil {
+				return err
+			}
 		}
 		if r.Head.Seq == 0 {
 			return nil
@@ -154,42 +213,42 @@ func (a *Attester) read(ctx context.Context, q Question) (r *attest.Report, newe
 		return nil, newest, refusal.New(refusal.NotFound, "service %s not found", limits.Quote(q.Chain))
 	case q.FromSeq > r.Head.Seq+1:
 		return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range: the chain of %s ends at entry %d", q.FromSeq, q.Chain, r.Head.Seq)
-	case q.FromSeq != 0 && q.FromSeq < oldest:
+	case q.FromSeq != 0 && q.FromSeq < oldest && a.Archive == nil:
 		return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range: entries up to %d are archived in segment files (%s in the host's data directory); start at %d or later",
 			q.FromSeq, r.Older.LastSeq, r.Older.Segments, oldest)
 	}
-	// The entry before the first is read, too: it has the hash to begin with.
-	at := max(q.FromSeq, oldest)
+	run.firstStored = oldest
 	prev := a.Log.Genesis(q.Chain)
-	if r.Older != nil && at == oldest {
+	if r.Older != nil {
 		prev = [32]byte(must(hex.DecodeString(r.Older.LastHash)))
 	}
-	known := at == oldest
-	if !known {
-		at--
-	}
-	for at <= r.Head.Seq && !run.full {
-		var lines []store.LogEntry
-		if err := a.Store.View(ctx, func(tx store.ReadTx) (err error) {
-			lines, err = tx.ReadLog(logName(q.Chain), at, int(min(page, r.Head.Seq-at+1)))
-			return err
-		}); err != nil {
+	var cov coverage
+	if a.Archive != nil && r.Older != nil && q.FromSeq < oldest {
+		if cov, err = a.Archive.cover(ctx, archived, run); err != nil {
 			return nil, newest, err
 		}
-		if len(lines) == 0 {
-			return nil, newest, damaged(fmt.Errorf("chain %s: entry %d is missing", q.Chain, at))
+		if q.FromSeq != 0 && cov.older != nil && q.FromSeq <= cov.older.LastSeq {
+			return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range; start at %d or later: %s", q.FromSeq, cov.older.LastSeq+1, cov.omitted)
 		}
-		for _, line := range lines {
-			if line.Seq != at {
-				return nil, newest, damaged(fmt.Errorf("chain %s: entry %d is missing", q.Chain, at))
+		if run.omitted = cov.omitted; len(cov.segments) > 0 || cov.final {
+			r.Older = cov.older
+		}
+		if err := a.Archive.feed(ctx, cov.segments, run); err != nil {
+			return nil, newest, err
+		}
+	}
+	if !run.full && !cov.final {
+		// The entry before from_seq is read for its hash.
+		if err := a.Log.eachStored(ctx, a.Store, q.Chain, max(q.FromSeq, oldest+1)-1, r.Head.Seq, func(line store.LogEntry) error {
+			if err := run.add(line, prev); err != nil {
+				return err
 			}
-			if known {
-				if err := run.add(line, prev); err != nil {
-					return nil, newest, damaged(fmt.Errorf("chain %s: entry %d %w", q.Chain, line.Seq, err))
-				}
+			if prev = sha256.Sum256(line.Payload); run.full {
+				return errStop
 			}
-			prev, known = sha256.Sum256(line.Payload), true
-			at++
+			return nil
+		}); err != nil {
+			return nil, newest, err
 		}
 	}
 	run.end(r)
@@ -215,10 +274,14 @@ type run struct {
 	bytes   int
 	within  int  // how many entries up to the last that is in range
 	full    bool // and there is more in range than fits
+
+	firstStored uint64            // earlier entries are archived
+	evidence    map[string][]byte // of archived entries, by hash
+	omitted     string
 }
 
 func newRun(q Question) *run {
-	r := &run{q: q, fromMS: math.MinInt64, toMS: math.MaxInt64, max: int(q.MaxEntries)}
+	r := &run{q: q, fromMS: math.MinInt64, toMS: math.MaxInt64, max: int(q.MaxEntries), evidence: map[string][]byte{}}
 	if r.max == 0 {
 		r.max = ReportEntries
 	}
@@ -233,13 +296,20 @@ func newRun(q Question) *run {
 
 // add takes the next entry; prev is the hash of the one before it.
 func (r *run) add(line store.LogEntry, prev [32]byte) error {
+	if line.Seq < r.q.FromSeq {
+		return nil
+	}
 	in := r.q.FromUnix == 0 && r.q.ToUnix == 0
 	if !in {
-		e, err := attest.ParseEntry(line.Payload)
+		from, to, err := period(line.Payload)
 		if err != nil {
-			return err
+			return damaged(fmt.Errorf("chain %s: entry %d %w", r.q.Chain, line.Seq, err))
 		}
-		in = e.TimeMS >= r.fromMS && e.TimeMS <= r.toMS
+		in = to >= r.fromMS && from <= r.toMS
+	}
+	size := len(line.Payload)
+	if r.q.Evidence {
+		size = int(entrySize(line.Payload))
 	}
 	if r.first == 0 {
 		if !in && r.q.FromSeq == 0 {
@@ -247,13 +317,13 @@ func (r *run) add(line store.LogEntry, prev [32]byte) error {
 		}
 		r.first, r.prev = line.Seq, prev
 	}
-	if fits := len(r.entries) == 0 || len(r.entries) < r.max && r.bytes+len(line.Payload) <= ReportBytes; !fits || r.full {
+	if fits := len(r.entries) == 0 || len(r.entries) < r.max && r.bytes+size <= ReportBytes; !fits || r.full {
 		r.full = r.full || in
 		r.max = len(r.entries) // what is not taken once is not taken at all
 		return nil
 	}
 	r.entries = append(r.entries, line.Payload)
-	r.bytes += len(line.Payload)
+	r.bytes += size
 	if in {
 		r.within = len(r.entries)
 	}

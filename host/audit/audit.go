@@ -10,11 +10,13 @@
 package audit
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -67,6 +69,7 @@ type Evidence struct {
 type Log struct {
 	trustDomain string
 	damage      damage
+	nextPage    sync.Map // by chain: the continuation of its latest report
 }
 
 // New returns the log of a trust domain. The domain is part of each chain's
@@ -123,14 +126,18 @@ func (l *Log) Append(tx store.Tx, chain string, e Entry) error {
 	if seq != head.GetSeq()+1 {
 		return fmt.Errorf("audit: chain %s is corrupt: the head records %d entries, but the log has %d", chain, head.GetSeq(), seq-1)
 	}
+	size := uint64(len(line))
 	for _, ev := range e.Evidence {
-		key := blobKey(chain, sha256.Sum256(ev.Data))
+		size += uint64(len(ev.Data))
+		key := blobKey(chain, attest.EvidenceName(ev.Data))
 		if err := store.Save(tx, key, &statev1.EvidenceBlob{Kind: ev.Kind, Data: ev.Data}); err != nil {
 			return err
 		}
 	}
 	hash := sha256.Sum256(line)
-	return store.Save(tx, headKey(chain), &statev1.ChainHead{Seq: seq, Hash: hash[:], TimeMs: now})
+	return store.Save(tx, headKey(chain), &statev1.ChainHead{
+		Seq: seq, Hash: hash[:], TimeMs: now, Bytes: head.Bytes + size, SizedFrom: cmp.Or(head.SizedFrom, seq),
+	})
 }
 
 // Head returns the newest entry's number and hash; 0 and the genesis when the
@@ -208,11 +215,9 @@ func (l *Log) CheckOn(tx store.ReadTx, chain string, v attest.Chain, limit int) 
 	return v, true, nil
 }
 
-func headKey(chain string) string { return "audit/" + chain + "/head" }
-func logName(chain string) string { return "audit/" + chain }
-func blobKey(chain string, hash [32]byte) string {
-	return "audit/" + chain + "/blob/" + hex.EncodeToString(hash[:])
-}
+func headKey(chain string) string       { return "audit/" + chain + "/head" }
+func logName(chain string) string       { return "audit/" + chain }
+func blobKey(chain, hash string) string { return "audit/" + chain + "/blob/" + hash }
 
 // Value joins what a detail holds several of: sorted input stays sorted.
 func Value(values []string) string { return strings.Join(values, ",") }

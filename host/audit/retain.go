@@ -1,70 +1,98 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/attest"
 )
 
 // RetainOptions configure a Retention.
 type RetainOptions struct {
 	Store  store.Store
 	Log    *Log
-	Chains func(tx store.ReadTx) ([]string, error) // those of services
+	Chains func(tx store.ReadTx) ([]string, error) // see [Chains]; may be nil
 	Dir    string                                  // the host's data directory
+	HostID string
 
-	Keep       time.Duration // entries that are older move
-	MaxEntries uint64        // of a chain; the oldest above it move
-	Every      time.Duration // between two looks; 0 = 10 minutes
-	Logger     hclog.Logger
+	Keep        time.Duration // older entries are archived
+	MaxEntries  uint64        // per chain in the store; 0 = unlimited
+	MaxBytes    uint64        // of all stored entries and their evidence; 0 = unlimited
+	ExpireAfter time.Duration // older segments are deleted; 0 = never
+	Every       time.Duration // between checks of age; 0 = 10 minutes
+
+	// Peers returns the other running hosts of the store. It may be nil.
+	Peers func(ctx context.Context) ([]Peer, error)
+	// Alarm receives the outcome of each pass of a background task. It may be nil.
+	Alarm  func(task string, err error)
+	Logger hclog.Logger
 }
 
-// A Retention moves old entries from the store to segment files,
-// <data dir>/segments/<chain>/<first>-<last>.ndjson, and keeps in the store up to
-// which entry, and its hash. The file is on the disk before the entries leave the
-// store, so a crash at any instant loses none.
-type Retention struct{ o RetainOptions }
+// A Retention moves old entries and their evidence from the store to compressed
+// segments, <data dir>/segments/<chain>/<first>-<last>.ndjson.gz, and keeps this host's
+// copy of the archive complete. It is safe for concurrent use, also by several hosts.
+type Retention struct {
+	o RetainOptions
 
-// NewRetention makes one; Run runs it.
+	files    sync.Mutex         // held while archive files are written
+	rejected map[string]segment // by chain: written, but the store rejected the trim
+}
+
+// NewRetention returns a Retention. One host should call Run, and every host RunSync.
 func NewRetention(o RetainOptions) *Retention {
 	if o.Every <= 0 {
 		o.Every = 10 * time.Minute
 	}
+	if o.ExpireAfter > 0 {
+		o.Keep = min(o.Keep, o.ExpireAfter)
+	}
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	return &Retention{o: o}
+	if o.Alarm == nil {
+		o.Alarm = func(string, error) {}
+	}
+	return &Retention{o: o, rejected: map[string]segment{}}
 }
 
 const (
-	segmentEntries = 5000
-	segmentBytes   = 4 << 20
-	// slack is by how much of a bound it is passed before entries move, so that a
-	// move is worth a file.
+	// slack batches small moves: a tenth of Keep or MaxEntries is archived at a time.
 	slack = 10
+
+	sizeCheckEvery = 15 * time.Second
+	lowSpaceEvery  = 2 * time.Second
+	// minChainBytes is the size below which archiving a chain frees too little to matter.
+	minChainBytes = 8 << 10
+	// assumedEntryBytes stands for entries that were written without recording their size.
+	assumedEntryBytes = 512
 )
 
-// Run looks at the chains until ctx ends. What cannot be moved stays where it is.
+// Run applies the limits until ctx ends.
 func (r *Retention) Run(ctx context.Context) error {
-	tick := time.NewTicker(r.o.Every)
+	defer r.o.Alarm("archive", nil)
+	tick := time.NewTicker(min(r.o.Every, lowSpaceEvery))
 	defer tick.Stop()
+	var lastAge, lastSize time.Time
+	var ageErr error
 	for {
-		if err := r.Move(ctx); err != nil && ctx.Err() == nil {
-			r.o.Logger.Warn("cannot archive old audit entries; will retry", "error", err)
+		byAge := time.Since(lastAge) >= r.o.Every
+		if byAge || time.Since(lastSize) >= sizeCheckEvery || r.lowOnSpace() {
+			byAge = byAge || ageErr != nil
+			err := r.move(ctx, byAge)
+			if lastSize = time.Now(); byAge {
+				lastAge, ageErr = lastSize, err
+			}
+			if err != nil && ctx.Err() == nil {
+				r.o.Logger.Warn("cannot archive old audit entries; will retry", "error", err)
+			}
+			r.alarm("archive", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -74,196 +102,118 @@ func (r *Retention) Run(ctx context.Context) error {
 	}
 }
 
-// Move moves what is to be moved now.
-func (r *Retention) Move(ctx context.Context) error {
-	var chains []string
-	if err := r.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		chains, err = r.o.Chains(tx)
-		return err
-	}); err != nil {
-		return err
+// alarm leaves out store outages, which are reported elsewhere.
+func (r *Retention) alarm(task string, err error) {
+	if !storeFailure(err) {
+		r.o.Alarm(task, err)
 	}
-	var all error
-	for _, chain := range append([]string{HostChain, PoolChain}, chains...) {
-		if err := r.chain(ctx, chain); err != nil {
-			all = errors.Join(all, fmt.Errorf("chain %s: %w", chain, err))
-		}
-	}
-	return all
 }
 
-// chain moves a chain's old entries, a segment at a time. Age is looked at once for
-// all of them, so that those who follow one old entry move in one go.
-func (r *Retention) chain(ctx context.Context, chain string) error {
-	through, err := r.bound(ctx, chain)
-	for err == nil && through > 0 && ctx.Err() == nil {
-		var more bool
-		if more, err = r.segment(ctx, chain, through); !more {
-			break
+func (r *Retention) lowOnSpace() bool { return r.o.Store.Info().Usage.Space >= store.SpaceLow }
+
+// Move archives and expires everything that is due.
+func (r *Retention) Move(ctx context.Context) error { return r.move(ctx, true) }
+
+func (r *Retention) move(ctx context.Context, byAge bool) error {
+	chains, now, err := r.measure(ctx)
+	if err != nil {
+		return err
+	}
+	var total, excess uint64
+	for _, c := range chains {
+		total += c.bytes
+	}
+	overBudget := r.o.MaxBytes > 0 && total > r.o.MaxBytes
+	if overBudget {
+		excess = total - r.o.MaxBytes/4*3
+	}
+	// Taking the excess from the largest chains makes few, large segments.
+	slices.SortStableFunc(chains, func(a, b chainSize) int { return cmp.Compare(b.bytes, a.bytes) })
+	var failed error
+	for _, c := range chains {
+		job := &archiving{chain: c.name, bytes: min(excess, c.bytes)}
+		if c.bytes >= minChainBytes && r.lowOnSpace() {
+			job.through = c.head
+		} else if limit := r.o.MaxEntries; limit > 0 && c.head-c.archived > limit {
+			job.through = c.head - (limit - limit/slack)
 		}
+		err := r.moveChain(ctx, c, job, now, byAge)
+		if storeFailure(err) {
+			return err
+		}
+		failed, excess = cmp.Or(failed, err), excess-min(excess, job.movedBytes)
+	}
+	return failed
+}
+
+func (r *Retention) moveChain(ctx context.Context, c chainSize, job *archiving, now time.Time, byAge bool) error {
+	if c.head > c.archived+1 {
+		if byAge {
+			if err := r.o.Log.eachStored(ctx, r.o.Store, c.name, c.archived+1, c.archived+1, func(oldest store.LogEntry) error {
+				_, written, err := period(oldest.Payload)
+				if written < now.Add(-r.o.Keep-r.o.Keep/slack).UnixMilli() {
+					job.beforeMS = now.Add(-r.o.Keep).UnixMilli()
+				}
+				return err
+			}); err != nil && !errors.Is(err, errMoved) {
+				return fmt.Errorf("chain %s: entry %d: %w", c.name, c.archived+1, err)
+			}
+		}
+		if job.through > 0 || job.bytes > 0 || job.beforeMS > 0 {
+			if err := r.archive(ctx, job); err != nil {
+				return errors.Join(err, r.expireDue(ctx, c.name, now, byAge)) // which may free the disk
+			}
+		}
+	}
+	return r.expireDue(ctx, c.name, now, byAge)
+}
+
+func (r *Retention) expireDue(ctx context.Context, chain string, now time.Time, byAge bool) (err error) {
+	if byAge && r.o.ExpireAfter > 0 {
+		_, err = r.expire(ctx, "host:"+r.o.HostID, chain, now.Add(-r.o.ExpireAfter).UnixMilli())
 	}
 	return err
 }
 
-// bound returns up to which entry a chain is to move; 0 = not now. By age it is
-// where the first entry is that is young enough: what lies behind that one stays,
-// whatever a clock that stepped back says.
-func (r *Retention) bound(ctx context.Context, chain string) (through uint64, err error) {
-	var head, next uint64
-	var old, older time.Time
-	err = r.o.Store.View(ctx, func(tx store.ReadTx) error {
-		begin, err := r.o.Log.Start(tx, chain)
-		if err != nil {
-			return err
-		}
-		next = begin.Seq() + 1
-		old, older = tx.Now().Add(-r.o.Keep), tx.Now().Add(-r.o.Keep-r.o.Keep/slack)
-		head, _, err = r.o.Log.Head(tx, chain)
-		return err
-	})
-	if err != nil || head < next {
-		return 0, err
+// chainSize describes the stored part of a chain.
+type chainSize struct {
+	name           string
+	archived, head uint64 // sequence numbers
+	bytes          uint64
+	catalog        uint64 // version
+}
+
+// measure returns the chains and the store's time. It skips chains with a corrupt head,
+// which the Scrub reports.
+func (r *Retention) measure(ctx context.Context) (all []chainSize, now time.Time, err error) {
+	names, err := Chains(ctx, r.o.Store, r.o.Chains)
+	if err != nil {
+		return nil, now, err
 	}
-	if count := head - next + 1; r.o.MaxEntries > 0 && count > r.o.MaxEntries {
-		through = head - (r.o.MaxEntries - r.o.MaxEntries/slack)
-	}
-	var byAge uint64
-	for at, due := next, false; at < head; {
-		var lines []store.LogEntry
-		if err := r.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-			lines, err = tx.ReadLog(logName(chain), at, page)
-			return err
-		}); err != nil || len(lines) == 0 {
-			return 0, err
+	for some := range slices.Chunk(names, chainsPerView) {
+		var keys []string
+		for _, name := range some {
+			keys = append(keys, catalogKey(name), headKey(name), segmentsKey(name))
 		}
-		for _, l := range lines {
-			e, err := attest.ParseEntry(l.Payload)
+		done := len(all)
+		if err := r.o.Store.View(ctx, func(tx store.ReadTx) error {
+			records, err := tx.GetMany(keys...)
 			if err != nil {
-				return 0, fmt.Errorf("entry %d %w", l.Seq, err)
+				return err
 			}
-			written := time.UnixMilli(e.TimeMS)
-			due = due || written.Before(older) // the first one, as the clock goes
-			if !due || !written.Before(old) || l.Seq == head {
-				return min(max(through, byAge), head-1), nil
+			all, now = all[:done], tx.Now()
+			for i, name := range some {
+				head, headErr := loadHead(tx, name)
+				start, startErr := r.o.Log.Start(tx, name)
+				if headErr == nil && startErr == nil && head.Seq > start.Seq() {
+					unsized := max(cmp.Or(head.SizedFrom, head.Seq+1)-1, start.Seq()) - start.Seq()
+					all = append(all, chainSize{name, start.Seq(), head.Seq, head.Bytes + unsized*assumedEntryBytes, records[3*i].Version})
+				}
 			}
-			byAge = l.Seq
-		}
-		at = lines[len(lines)-1].Seq + 1
-	}
-	return min(max(through, byAge), head-1), nil // the newest entry stays
-}
-
-// segment moves the next entries up to through at most.
-func (r *Retention) segment(ctx context.Context, chain string, through uint64) (more bool, err error) {
-	var begin attest.Chain
-	var lines []store.LogEntry
-	if err := r.o.Store.View(ctx, func(tx store.ReadTx) error {
-		if begin, err = r.o.Log.Start(tx, chain); err != nil {
-			return err
-		}
-		lines, err = tx.ReadLog(logName(chain), begin.Seq()+1, segmentEntries)
-		return err
-	}); err != nil {
-		return false, err
-	}
-	end := begin
-	var text []byte
-	for _, l := range lines {
-		if l.Seq > through || len(text) > 0 && len(text)+len(l.Payload) > segmentBytes {
-			break
-		}
-		if err := end.Add(l.Payload); err != nil {
-			return false, fmt.Errorf("cannot archive a corrupt log: %w", err)
-		}
-		text = append(append(text, l.Payload...), '\n')
-	}
-	if end.Seq() == begin.Seq() {
-		return false, nil
-	}
-	if err := r.write(chain, begin.Seq()+1, end.Seq(), text); err != nil {
-		return false, err
-	}
-	crash.Point("audit.before-trim")
-	hash := end.Hash()
-	err = r.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		now, err := r.o.Log.Start(tx, chain)
-		if err != nil {
-			return err
-		}
-		if now.Seq() != begin.Seq() || now.Hash() != begin.Hash() {
-			return errMoved
-		}
-		if err := store.Save(tx, segmentsKey(chain), &statev1.ChainSegments{LastSeq: end.Seq(), LastHash: hash[:]}); err != nil {
-			return err
-		}
-		return tx.Trim(logName(chain), end.Seq())
-	})
-	crash.Point("audit.after-trim")
-	if errors.Is(err, errMoved) {
-		return false, nil // by another host, which has the file
-	}
-	if err != nil {
-		return false, err
-	}
-	r.o.Logger.Info("archived old audit entries to a segment file", "chain", chain, "first_seq", begin.Seq()+1, "last_seq", end.Seq())
-	return end.Seq() < through, nil
-}
-
-// write puts a segment file in its place as one step, on the disk. Files of entries
-// that are still in the store are of a move that did not come to its end, or of a
-// time before a backup was restored: they are put aside.
-func (r *Retention) write(chain string, first, last uint64, text []byte) error {
-	folder := filepath.Join(r.o.Dir, filepath.FromSlash(SegmentFolder(chain)))
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return err
-	}
-	files, err := os.ReadDir(folder)
-	if err != nil {
-		return err
-	}
-	for _, f := range files {
-		base, isSegment := strings.CutSuffix(f.Name(), ".ndjson")
-		_, end, _ := strings.Cut(base, "-")
-		if n, err := strconv.ParseUint(end, 10, 64); !isSegment || err != nil || n < first {
-			continue
-		}
-		aside := filepath.Join(folder, f.Name()+".aside-"+strconv.FormatInt(time.Now().UnixMilli(), 10))
-		if err := os.Rename(filepath.Join(folder, f.Name()), aside); err != nil {
-			return err
-		}
-	}
-	name := filepath.Join(folder, attest.Segment(first, last))
-	tmp, err := os.CreateTemp(folder, ".segment.*") // 0600
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(tmp.Name()) }()
-	_, err = tmp.Write(text)
-	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), name); err != nil {
-		return err
-	}
-	// Each folder that may be new has to be on the disk before entries leave the store.
-	for dir := folder; ; dir = filepath.Dir(dir) {
-		if err := syncDir(dir); err != nil {
-			return err
-		}
-		if dir == filepath.Clean(r.o.Dir) || dir == filepath.Dir(dir) {
 			return nil
+		}); err != nil {
+			return nil, now, err
 		}
 	}
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = d.Close() }()
-	if err := d.Sync(); err != nil && !errors.Is(err, fs.ErrInvalid) {
-		return err
-	}
-	return nil
+	return all, now, nil
 }

@@ -124,7 +124,7 @@ func TestRetentionByNumber(t *testing.T) {
 		t.Fatal(err)
 	}
 	holds(t, a, dir, 3, 12_000-900) // 5,000 a file
-	for name, mode := range map[string]os.FileMode{"segments": 0o700, "segments/web": 0o700, "segments/web/1-5000.ndjson": 0o600} {
+	for name, mode := range map[string]os.FileMode{"segments": 0o700, "segments/web": 0o700, "segments/web/1-5000.ndjson.gz": 0o600} {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Mode().Perm() != mode {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}
@@ -145,7 +145,7 @@ func TestRetentionThatFails(t *testing.T) {
 	if older(t, a) != nil {
 		t.Error("the store says that entries have moved")
 	}
-	if _, err := os.Stat(filepath.Join(dir, "segments/web/1-210.ndjson")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, "segments/web/1-210.ndjson.gz")); err != nil {
 		t.Errorf("the file is to be there before entries leave the store: %v", err)
 	}
 	fill(t, a, "web", 100)
@@ -153,7 +153,7 @@ func TestRetentionThatFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	holds(t, a, dir, 1, 310)
-	aside, err := filepath.Glob(filepath.Join(dir, "segments/web/1-210.ndjson.aside-*"))
+	aside, err := filepath.Glob(filepath.Join(dir, "segments/web/1-210.ndjson.gz.aside-*"))
 	if err != nil || len(aside) != 1 {
 		t.Errorf("%v, %v", aside, err)
 	}

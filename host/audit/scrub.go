@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,28 +135,43 @@ func (s *Scrub) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-all.C:
-			s.each(ctx, s.chain)
+			s.each(ctx, s.chain, nil)
 			all.Reset(s.o.Every)
 		case <-ends.C:
-			s.each(ctx, s.end)
+			s.each(ctx, s.end, s.endsMatch)
 		}
 	}
 }
 
-// each looks at every chain. A store that cannot be read is nothing of a chain's.
-func (s *Scrub) each(ctx context.Context, look func(ctx context.Context, chain string) error) {
-	var chains []string
-	if err := s.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		chains, err = s.o.Chains(tx)
-		return err
-	}); err != nil {
+// each checks every chain, except groups that pass the cheaper test skip, if there is
+// one. It stops if the store cannot be read.
+func (s *Scrub) each(ctx context.Context, look func(ctx context.Context, chain string) error, skip func(context.Context, []string) bool) {
+	chains, err := Chains(ctx, s.o.Store, s.o.Chains)
+	if err != nil {
 		return
 	}
-	for _, chain := range append([]string{HostChain, PoolChain}, chains...) {
-		if err := look(ctx, chain); err != nil {
-			return
+	for group := range slices.Chunk(chains, chainsPerView) {
+		if skip != nil && skip(ctx, group) {
+			continue
+		}
+		for _, chain := range group {
+			if err := look(ctx, chain); err != nil {
+				return
+			}
 		}
 	}
+}
+
+// endsMatch checks the ends of many chains in a few round trips.
+func (s *Scrub) endsMatch(ctx context.Context, chains []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // busy chains make the view start over
+	defer cancel()
+	return s.o.Store.View(ctx, func(tx store.ReadTx) (first error) {
+		for _, chain := range chains {
+			first = cmp.Or(first, s.o.Log.checkEnd(tx, chain))
+		}
+		return first
+	}) == nil
 }
 
 // pause lets others have the processor after each page.
@@ -178,6 +194,9 @@ func (s *Scrub) chain(ctx context.Context, chain string) error {
 			s.entries.Add(float64(v.Seq() - before))
 			return err
 		})
+		if errors.Is(err, ErrBroken) && errors.Is(s.o.Log.missingEntry(ctx, s.o.Store, chain, v.Seq()+1), errMoved) {
+			continue // archived during the view
+		}
 		if err != nil {
 			return s.found(ctx, chain, err)
 		}

@@ -13,9 +13,11 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/secretfile"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -31,9 +33,6 @@ type Signer struct {
 // not be used as it is is refused with store.ErrRefused and is not changed; one
 // that is not there is fs.ErrNotExist.
 func OpenSigner(file string, create bool) (*Signer, error) {
-	refuse := func(format string, args ...any) error {
-		return fmt.Errorf("%w: the attestation key "+format, append([]any{store.ErrRefused}, args...)...)
-	}
 	_, err := os.Lstat(file)
 	if errors.Is(err, fs.ErrNotExist) && create {
 		return makeSigner(file)
@@ -46,19 +45,40 @@ func OpenSigner(file string, create bool) (*Signer, error) {
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return nil, refuse("%s cannot be read: %w", file, err)
+		return nil, rejectKey("%s cannot be read: %w", file, err)
 	}
+	return parseSigner(file, text)
+}
+
+// ReadSigner is OpenSigner for a key that the operator supplies. It accepts the symbolic
+// links and modes of Kubernetes volumes and systemd credentials.
+func ReadSigner(file string) (*Signer, error) {
+	text, err := secretfile.Read(file, 64<<10)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("attestation key: %w", err)
+	}
+	if err != nil {
+		return nil, rejectKey("%w", err)
+	}
+	return parseSigner(file, text)
+}
+
+func rejectKey(format string, args ...any) error {
+	return fmt.Errorf("%w: the attestation key %w", store.ErrRefused, fmt.Errorf(format, args...))
+}
+
+func parseSigner(file string, text []byte) (*Signer, error) {
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "PRIVATE KEY" {
-		return nil, refuse("%s contains no PEM private key; restore it from a backup", file)
+		return nil, rejectKey("%s contains no PEM private key; restore it from a backup", file)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, refuse("%s is corrupt; restore it from a backup", file) // the error may show of the key
+		return nil, rejectKey("%s is corrupt; restore it from a backup", file) // the error may show of the key
 	}
 	key, ok := parsed.(ed25519.PrivateKey)
 	if !ok {
-		return nil, refuse("%s is not an ed25519 key", file)
+		return nil, rejectKey("%s is not an ed25519 key", file)
 	}
 	s := &Signer{key: key}
 	return s, s.publish(file)
@@ -90,7 +110,7 @@ func (s *Signer) publish(file string) error {
 	if have, err := os.ReadFile(name); err == nil && bytes.Equal(have, want) {
 		return nil
 	}
-	if err := datadir.WriteFile(name, want); err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrExist) {
+	if err := datadir.WriteFile(name, want); err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("attestation public key: %w", err)
 	}
 	return nil

@@ -42,8 +42,8 @@ func (r *Report) problem(format string, args ...any) {
 }
 
 // Run checks a store. Each service and each upstream is looked at as of one revision, and its chain up
-// to the head that it then has; what is written meanwhile is no harm. Chains of
-// services that are gone are not found. An error means that the store could not be
+// to the head that it then has; what is written meanwhile is no harm.
+// Archived entries are not checked. An error means that the store could not be
 // read, and that nothing is known.
 func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error) {
 	var r Report
@@ -74,7 +74,11 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 	if err := r.pool(ctx, st); err != nil {
 		return r, fmt.Errorf("egress plane: %w", err)
 	}
-	for _, chain := range append([]string{audit.HostChain, audit.PoolChain}, services...) {
+	chains, err := audit.Chains(ctx, st, plane.Services)
+	if err != nil {
+		return r, fmt.Errorf("list the audit chains: %w", err)
+	}
+	for _, chain := range chains {
 		if err := r.chain(ctx, st, log, chain); err != nil {
 			return r, fmt.Errorf("audit chain %s: %w", chain, err)
 		}
@@ -133,6 +137,13 @@ func (r *Report) chain(ctx context.Context, st store.Store, log *audit.Log, chai
 			return err
 		})
 		if errors.Is(err, audit.ErrBroken) {
+			if err := st.View(ctx, func(tx store.ReadTx) (err error) { next, err = log.Start(tx, chain); return err }); err != nil {
+				return err
+			}
+			if next.Seq() > v.Seq() { // archived meanwhile
+				v = next
+				continue
+			}
 			r.problem("%v", err)
 			return nil
 		}

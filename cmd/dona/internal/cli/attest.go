@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
@@ -19,7 +21,7 @@ import (
 
 func (a *app) attestCommand() *cobra.Command {
 	return group("attest", "Fetch signed audit reports and verify them offline",
-		a.attestFetchCommand(), a.attestVerifyCommand(), a.attestSegmentsCommand())
+		a.attestFetchCommand(), a.attestVerifyCommand(), a.attestSegmentsCommand(), a.attestPruneCommand())
 }
 
 func (a *app) attestFetchCommand() *cobra.Command {
@@ -64,6 +66,7 @@ the reports, run dona attest verify with a key obtained independently of the hos
 	fl.StringVar(&dir, "out", "", "output directory; must not exist")
 	fl.StringVar(&from, "from", "", "start time, as 2026-06-01T00:00:00Z or Unix seconds")
 	fl.StringVar(&to, "to", "", "end time, in the same format as --from")
+	fl.BoolVar(&request.IncludeEvidence, "evidence", false, "also write the evidence behind rollout verdicts to DIR/evidence")
 	fl.Uint64Var(&request.FromSeq, "from-seq", 0, "sequence number of the first entry")
 	fl.Uint32Var(&request.MaxEntries, "max-entries", 0, "maximum entries per report (default: the host's limit)")
 	return cmd
@@ -94,6 +97,9 @@ type fetched struct {
 	LastSeq  uint64 `json:"last_seq"`
 	Nonce    string `json:"nonce"`
 	KeyID    string `json:"key_id"`
+
+	Omitted         string `json:"omitted,omitempty"`
+	MissingEvidence int    `json:"missing_evidence,omitempty"`
 }
 
 // fetchAttestation asks until there is no more, and puts the folder in its place
@@ -126,6 +132,14 @@ func (a *app) fetchAttestation(c *connection, request *donav1.AttestationRequest
 		); err != nil {
 			return cannot(err)
 		}
+		if request.IncludeEvidence {
+			missing, err := writeEvidence(filepath.Join(tmp, attest.EvidenceDir), r, reply.GetEvidence())
+			if err != nil {
+				return cannot(err)
+			}
+			got.MissingEvidence += missing
+		}
+		got.Omitted = cmp.Or(got.Omitted, reply.GetOmitted())
 		if got.FirstSeq == 0 {
 			got.FirstSeq = r.FirstSeq
 		}
@@ -148,8 +162,35 @@ func (a *app) fetchAttestation(c *connection, request *donav1.AttestationRequest
 	if got.Entries > 0 {
 		what = fmt.Sprintf("entries %d to %d", got.FirstSeq, got.LastSeq)
 	}
-	return a.lines(fmt.Sprintf("wrote %s: %s of %s (reports: %d), not verified yet", dir, what, got.Service, got.Reports),
-		fmt.Sprintf("next: dona attest verify %s --key PEM", dir))
+	lines := []string{fmt.Sprintf("wrote %s: %s of %s (reports: %d), not verified yet", dir, what, got.Service, got.Reports)}
+	if got.Omitted != "" {
+		lines = append(lines, "warning: "+render.Clean(got.Omitted))
+	}
+	if got.MissingEvidence > 0 {
+		lines = append(lines, fmt.Sprintf("warning: the host did not return %d of the evidence items; it may need an upgrade", got.MissingEvidence))
+	}
+	return a.lines(append(lines, fmt.Sprintf("next: dona attest verify %s --key PEM", dir))...)
+}
+
+// writeEvidence saves the items that a report refers to and counts those that are absent.
+func writeEvidence(dir string, r *attest.Report, items [][]byte) (missing int, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return 0, err
+	}
+	byName := map[string][]byte{}
+	for _, data := range items {
+		byName[attest.EvidenceName(data)] = data
+	}
+	for _, entry := range r.Entries {
+		for _, ref := range attest.EvidenceOf(entry) {
+			if data, found := byName[ref.SHA256]; !found {
+				missing++
+			} else if err := os.WriteFile(filepath.Join(dir, ref.SHA256), data, 0o600); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return missing, nil
 }
 
 // answers checks that a reply is the answer to what was asked.
@@ -182,7 +223,8 @@ func (a *app) attestVerifyCommand() *cobra.Command {
 		Long: `Verify the reports in a directory, offline. The checks are, in order: the signature
 against a pinned key, the format, entry counts, sequence numbers, hash links, entry
 hashes, the chain head, continuity with the saved checkpoint, and that no call was
-allowed into a region that its rule forbids. The output lists what cannot be proved.
+allowed into a region that its rule forbids. Files in DIR/evidence must match the hashes
+in the entries. The output lists what cannot be proved.
 
 The public key is attestation.pem, which the host writes to its data directory at first
 startup. The key is saved, so you need --key only once per trust domain. The latest
@@ -191,9 +233,9 @@ verified entry of each chain is saved as its checkpoint.
 If verification fails, the command reports the first invalid entry and exits with 5.`,
 		Args: positional("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			pages, said, err := attest.ReadPages(os.DirFS(args[0]))
+			said, err := attest.ReadNonce(os.DirFS(args[0]))
 			if err != nil {
-				return configuration("cannot read DIR %s: %v; create it with dona attest fetch", limits.Quote(args[0]), err)
+				return verifyFailure(args[0], err)
 			}
 			o := attest.Options{Nonce: said, AllowGap: allowGap}
 			if cmd.Flags().Changed("nonce") {
@@ -203,7 +245,7 @@ If verification fails, the command reports the first invalid entry and exits wit
 			if err != nil {
 				return err
 			}
-			r, err := verifyPages(pages, o, keyFile, m)
+			r, err := verifyDir(args[0], o, keyFile, m)
 			if err != nil {
 				return err
 			}
@@ -255,10 +297,22 @@ func (f *memoryFlags) open() (*attest.Memory, error) {
 	return m, nil
 }
 
-// verifyPages verifies with the key of a file or the remembered one, and remembers.
-func verifyPages(pages []attest.Page, o attest.Options, keyFile string, m *attest.Memory) (*attest.Result, error) {
+// verifyFailure distinguishes invalid reports from a directory that cannot be read.
+func verifyFailure(dir string, err error) error {
+	if _, invalid := errors.AsType[*attest.Fault](err); invalid {
+		return unverified(err)
+	}
+	return configuration("cannot read DIR %s: %v; create it with dona attest fetch", limits.Quote(dir), err)
+}
+
+// verifyDir verifies with the key of a file or the remembered one, and remembers.
+func verifyDir(dir string, o attest.Options, keyFile string, m *attest.Memory) (*attest.Result, error) {
+	first, err := attest.ReadPage(os.DirFS(dir), 1)
+	if err != nil {
+		return nil, verifyFailure(dir, err)
+	}
 	// Whose reports they say to be only chooses what they are held against.
-	r, err := attest.Parse(pages[0].Report)
+	r, err := attest.Parse(first.Report)
 	if m != nil && err == nil {
 		o.Key, o.Seen = m.Key(r.TrustDomain), m.Seen(r.TrustDomain, r.Service)
 	}
@@ -270,9 +324,9 @@ func verifyPages(pages []attest.Page, o attest.Options, keyFile string, m *attes
 	if o.Key == nil {
 		return nil, usage("--key is required: no key is saved for this trust domain; get the signer's PEM public key from a trusted source, not from the report directory")
 	}
-	result, err := attest.Verify(pages, o)
+	result, err := attest.VerifyDir(os.DirFS(dir), o)
 	if err != nil {
-		return nil, unverified(elsewhere(pages, o, err))
+		return nil, verifyFailure(dir, elsewhere(dir, o, err))
 	}
 	if m != nil {
 		if err := m.Remember(result, o.Key); err != nil {
@@ -285,12 +339,12 @@ func verifyPages(pages []attest.Page, o attest.Options, keyFile string, m *attes
 // elsewhere adds what to do when reports fail by what was seen before alone: a host of
 // the same names that began anew, as one with --dev does in another directory, looks like
 // a history that was rewritten.
-func elsewhere(pages []attest.Page, o attest.Options, err error) error {
+func elsewhere(dir string, o attest.Options, err error) error {
 	if o.Seen == nil {
 		return err
 	}
 	o.Seen = nil
-	if _, alone := attest.Verify(pages, o); alone != nil {
+	if _, alone := attest.VerifyDir(os.DirFS(dir), o); alone != nil {
 		return err
 	}
 	return fmt.Errorf("%w; the reports are valid on their own: if they come from a different or reinitialized host with the same names, use a separate checkpoint file with --memory FILE", err)
@@ -337,7 +391,10 @@ func verifiedJSON(r *attest.Result) any {
 		Decisions   []decisions   `json:"decisions"`
 		Checked     []string      `json:"checked"`
 		NotProvable []string      `json:"not_provable"`
-	}{true, r.TrustDomain, r.Service, r.IssuedMS, r.KeyID, r.Pages, r.FirstSeq, r.LastSeq, r.Entries, r.Gaps, r.Head, r.Older, list, r.Checked, r.NotProvable}
+
+		Evidence        uint64 `json:"evidence,omitempty"`
+		MissingEvidence uint64 `json:"missing_evidence,omitempty"`
+	}{true, r.TrustDomain, r.Service, r.IssuedMS, r.KeyID, r.Pages, r.FirstSeq, r.LastSeq, r.Entries, r.Gaps, r.Head, r.Older, list, r.Checked, r.NotProvable, r.Evidence, r.MissingEvidence}
 }
 
 func (a *app) attestSegmentsCommand() *cobra.Command {
@@ -345,7 +402,7 @@ func (a *app) attestSegmentsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify-segments DIR",
 		Short: "Verify archived audit segments offline",
-		Long: `Verify the archived audit entries in DIR/<chain>/<first>-<last>.ndjson. Each segment must
+		Long: `Verify the archived audit entries in DIR/<chain>/<first>-<last>.ndjson[.gz]. Each segment must
 contain the range in its name, and the hash chain must be unbroken within and between
 segments. Segments are not signed. To authenticate them, compare the last hash shown
 with the "older" field of a signed report; the oldest entry in the store links to it.

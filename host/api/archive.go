@@ -1,0 +1,41 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/refusal"
+)
+
+func errNoArchive() error {
+	return refusal.New(refusal.Unavailable, "the audit archive is unavailable until the host has opened its store")
+}
+
+// PruneAudit archives, and optionally deletes, old audit entries.
+func (s *HostAdmin) PruneAudit(ctx context.Context, req *donav1.PruneAuditRequest) (*donav1.PruneAuditReply, error) {
+	if req.OlderThanSeconds == nil {
+		return nil, refusal.Field("older_than_seconds", "is required")
+	}
+	if s.Archive == nil {
+		return nil, errNoArchive()
+	}
+	p, err := s.Archive.Prune(ctx, actor(ctx), req.Service, time.Duration(*req.OlderThanSeconds)*time.Second, req.Delete)
+	if err != nil {
+		return nil, err
+	}
+	return &donav1.PruneAuditReply{ArchivedEntries: p.Archived, DeletedEntries: p.Deleted, More: p.More}, nil
+}
+
+// ReadAuditFile serves this host's archive to the other hosts.
+func (s *HostAdmin) ReadAuditFile(_ context.Context, req *donav1.ReadAuditFileRequest) (*donav1.ReadAuditFileReply, error) {
+	if s.Archive == nil {
+		return nil, errNoArchive()
+	}
+	data, more, err := s.Archive.ReadFile(req.Chain, req.Name, req.Offset)
+	if err != nil {
+		return nil, err
+	}
+	return &donav1.ReadAuditFileReply{Data: data, More: more}, nil
+}

@@ -1,0 +1,142 @@
+package audit
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"strconv"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/attest"
+)
+
+// The catalog lists a chain's segments in the store, so that any host can find and
+// authenticate their files. It is an index scored by the last sequence number. A record
+// of the same name is rewritten with every change, for conflicts and notifications.
+const catalogPrefix = "audit-archive/"
+
+func catalogKey(chain string) string { return catalogPrefix + chain }
+func expiredKey(chain string) string { return "audit/" + chain + "/expired" }
+
+// segment is a range of archived entries.
+type segment struct {
+	first, last  uint64
+	prev, hash   [32]byte // of the entries first-1 and last
+	minMS, maxMS int64
+	evidence     int    // items in its evidence archive
+	host         string // that archived it
+
+	// uncataloged marks a range that an earlier version archived. Only its sequence
+	// numbers and its hash are known.
+	uncataloged bool
+}
+
+const segmentFormat = "%d %x %x %d %d %d %q"
+
+func (s segment) member() string {
+	return fmt.Sprintf(segmentFormat, s.first, s.prev, s.hash, s.minMS, s.maxMS, s.evidence, s.host)
+}
+
+func parseMember(e store.Entry) (s segment, ok bool) {
+	var prev, hash []byte
+	_, err := fmt.Sscanf(e.Member, segmentFormat, &s.first, &prev, &hash, &s.minMS, &s.maxMS, &s.evidence, &s.host)
+	if err != nil || len(prev) != sha256.Size || len(hash) != sha256.Size || s.first > e.Score {
+		return s, false
+	}
+	s.last, s.prev, s.hash = e.Score, [32]byte(prev), [32]byte(hash)
+	return s, true
+}
+
+func (s segment) save(tx store.Tx, chain string) error {
+	if err := tx.IndexPut(catalogKey(chain), s.member(), s.last); err != nil {
+		return err
+	}
+	return tx.Put(catalogKey(chain), []byte{1})
+}
+
+// catalog is the archive of one chain at one revision.
+type catalog struct {
+	expired  attest.Chain // after the last deleted entry
+	segments []segment    // from there to the first stored entry, without gaps
+}
+
+func (l *Log) catalog(tx store.ReadTx, chain string) (c catalog, err error) {
+	if _, err := tx.GetMany(catalogKey(chain), expiredKey(chain), segmentsKey(chain)); err != nil {
+		return c, err
+	}
+	stored, err := l.Start(tx, chain)
+	if err != nil {
+		return c, err
+	}
+	var expired statev1.ChainSegments
+	if _, err := store.Load(tx, expiredKey(chain), &expired); err != nil {
+		return c, err
+	}
+	c.expired = *attest.NewChain(l.trustDomain, chain)
+	if len(expired.LastHash) == sha256.Size {
+		c.expired = *attest.ChainAfter(chain, expired.LastSeq, [32]byte(expired.LastHash))
+	}
+	next := c.expired.Seq() + 1
+	fill := func(last uint64, hash [32]byte) {
+		if last >= next {
+			c.segments = append(c.segments, segment{first: next, last: last, hash: hash, uncataloged: true})
+		}
+	}
+	for from := next; from <= stored.Seq(); {
+		entries, err := tx.Scan(catalogKey(chain), from, stored.Seq(), 0)
+		if err != nil {
+			return c, err
+		}
+		for _, e := range entries {
+			if s, ok := parseMember(e); ok && s.first >= next {
+				fill(s.first-1, s.prev)
+				c.segments, next = append(c.segments, s), s.last+1
+			}
+			from = e.Score + 1
+		}
+		if len(entries) < store.MaxScan {
+			break
+		}
+	}
+	fill(stored.Seq(), stored.Hash())
+	return c, nil
+}
+
+// period returns the time that an entry covers. A summary covers the time from its
+// first report until it was chained.
+func period(line []byte) (fromMS, toMS int64, err error) {
+	e, err := attest.ParseEntry(line)
+	if err != nil {
+		return 0, 0, err
+	}
+	if _, rest, found := bytes.Cut(line, []byte(`"from_ms":"`)); found {
+		digits, _, _ := bytes.Cut(rest, []byte(`"`))
+		if from, err := strconv.ParseInt(string(digits), 10, 64); err == nil {
+			return min(from, e.TimeMS), e.TimeMS, nil
+		}
+	}
+	return e.TimeMS, e.TimeMS, nil
+}
+
+// describe verifies that lines, which must not be empty, are consecutive entries.
+func describe(chain string, lines [][]byte) (s segment, err error) {
+	first, err := attest.ParseEntry(lines[0])
+	if err != nil {
+		return s, fmt.Errorf("the first entry %w", err)
+	}
+	end := attest.ChainAfter(chain, first.Seq-1, first.Prev)
+	if _, err := end.AddAll(lines); err != nil {
+		return s, err
+	}
+	s = segment{first: first.Seq, last: end.Seq(), prev: first.Prev, hash: end.Hash(), minMS: first.TimeMS, maxMS: first.TimeMS}
+	for _, line := range lines {
+		from, to, err := period(line)
+		if err != nil {
+			return s, err
+		}
+		s.minMS, s.maxMS = min(s.minMS, from), max(s.maxMS, to)
+	}
+	return s, nil
+}

@@ -1,0 +1,129 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"time"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// Pruned is the result of [Retention.Prune].
+type Pruned struct {
+	Archived, Deleted uint64 // entries
+	More              bool   // it stopped at its time limit
+}
+
+const (
+	pruneTime         = 20 * time.Second
+	segmentsPerExpiry = 1000
+)
+
+// Prune archives the entries of a chain, or of all chains if it is empty, that are at
+// least age old. With remove it also deletes the segments that contain no newer entry.
+func (r *Retention) Prune(ctx context.Context, actor, chain string, age time.Duration, remove bool) (p Pruned, err error) {
+	if err := checkChain("service", cmp.Or(chain, HostChain)); err != nil {
+		return p, err
+	}
+	chains, now, err := r.measure(ctx)
+	if err != nil {
+		return p, err
+	}
+	chains = slices.DeleteFunc(chains, func(c chainSize) bool { return chain != "" && c.name != chain })
+	if len(chains) == 0 && !slices.Contains([]string{"", HostChain, PoolChain}, chain) {
+		return p, refusal.New(refusal.NotFound, "service %s has no readable audit chain", chain)
+	}
+	// Largest first, so that repeated calls get to the chains that this one does not.
+	slices.SortStableFunc(chains, func(a, b chainSize) int { return cmp.Compare(b.bytes, a.bytes) })
+	deadline := time.Now().Add(pruneTime)
+	var failed error
+	for _, c := range chains {
+		job := &archiving{chain: c.name, beforeMS: now.Add(-age).UnixMilli() + 1, deadline: deadline}
+		err := r.archive(ctx, job)
+		p.Archived += job.movedEntries
+		if remove { // also after a failure: deleting may be what frees the disk
+			deleted, expireErr := r.expire(ctx, actor, c.name, job.beforeMS)
+			p.Deleted, err = p.Deleted+deleted, cmp.Or(err, expireErr)
+		}
+		if storeFailure(err) {
+			return p, err
+		}
+		failed = cmp.Or(failed, err)
+		if p.More = time.Now().After(deadline) && p.Archived+p.Deleted > 0; p.More {
+			break
+		}
+	}
+	if failed != nil {
+		return p, refusal.New(refusal.Precondition, "archived %d and deleted %d entries, but could not finish: %v", p.Archived, p.Deleted, failed)
+	}
+	return p, nil
+}
+
+// expire deletes the leading segments whose entries are all from before beforeMS. Other
+// hosts delete their copies when they sync.
+func (r *Retention) expire(ctx context.Context, actor, chain string, beforeMS int64) (deleted uint64, err error) {
+	for {
+		c, err := r.catalog(ctx, chain)
+		if err != nil {
+			return deleted, err
+		}
+		var due []segment
+		for i, s := range c.segments[:min(len(c.segments), segmentsPerExpiry)] {
+			if s.uncataloged {
+				continue // its age is unknown, but it is older than the next segment
+			}
+			if s.maxMS >= beforeMS {
+				break
+			}
+			due = c.segments[:i+1]
+		}
+		if len(due) == 0 {
+			return deleted, nil
+		}
+		err = r.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
+			return r.o.Log.expire(tx, actor, chain, due)
+		})
+		if errors.Is(err, errMoved) {
+			continue
+		}
+		if err != nil {
+			return deleted, err
+		}
+		last := due[len(due)-1].last
+		deleted += last - c.expired.Seq()
+		if err := r.dir(chain).removeThrough(last); err != nil {
+			return deleted, err
+		}
+	}
+}
+
+func (l *Log) expire(tx store.Tx, actor, chain string, due []segment) error {
+	c, err := l.catalog(tx, chain)
+	if err != nil {
+		return err
+	}
+	if len(c.segments) < len(due) || !slices.Equal(c.segments[:len(due)], due) {
+		return errMoved
+	}
+	for _, s := range due {
+		if err := tx.IndexDelete(catalogKey(chain), s.member()); err != nil {
+			return err
+		}
+	}
+	end := due[len(due)-1]
+	if err := errors.Join(
+		tx.Put(catalogKey(chain), []byte{1}),
+		store.Save(tx, expiredKey(chain), &statev1.ChainSegments{LastSeq: end.last, LastHash: end.hash[:]}),
+	); err != nil {
+		return err
+	}
+	return l.Append(tx, HostChain, Entry{Kind: "audit.expire", Actor: actor, Detail: map[string]string{
+		"chain": chain, "first_seq": number(due[0].first), "last_seq": number(end.last), "last_hash": hex.EncodeToString(end.hash[:]),
+	}})
+}
