@@ -51,6 +51,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type edge struct {
 	t      *testing.T
 	store  store.Store
+	api    *api.Edge
 	server *grpc.Server
 	conn   *grpc.ClientConn
 	client donav1.ControlPlaneClient
@@ -208,8 +209,9 @@ func newEdge(t *testing.T, options ...option) *edge {
 	if o.edit != nil {
 		o.edit(&serve)
 	}
-	server, err := api.New(serve)
+	transports, err := api.NewEdge(serve)
 	fatal(t, err)
+	server := transports.GRPC
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	fatal(t, err)
 	served := make(chan struct{})
@@ -232,7 +234,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 		loops.Wait()
 	})
 	t.Cleanup(leave)
-	return &edge{t, st, server, conn, donav1.NewControlPlaneClient(conn), donav1.NewHostAdminClient(conn), &alarms, feeds, checks, proxies, issuer, listener.Addr().String(), fake, rollouts, metrics, stop, leave}
+	return &edge{t, st, transports, server, conn, donav1.NewControlPlaneClient(conn), donav1.NewHostAdminClient(conn), &alarms, feeds, checks, proxies, issuer, listener.Addr().String(), fake, rollouts, metrics, stop, leave}
 }
 
 // patient sends a request again whose entry was not durable in time, as the answer
