@@ -60,6 +60,9 @@ func wantLines(t *testing.T, s *Store, want int) {
 }
 
 func TestCheckpoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := filepath.Join(t.TempDir(), "data")
 	path, saved := filepath.Join(dir, dataName), filepath.Join(dir, checkpointName)
 	s := reopen(t, dir)
