@@ -4,7 +4,8 @@
 //
 // make bench runs every job and writes docs/performance.md; make bench JOB=store
 // runs one and updates its section; make bench-gateway measures the gateway, with programs that
-// nothing else needs, and writes its part of the page.
+// nothing else needs, and writes its part of the page. make bench JOB=fleet measures whole
+// hosts; go run . -h lists its options.
 package main
 
 import (
@@ -85,12 +86,13 @@ func only(rows func() ([]row, error)) func() ([]row, string, error) {
 	}
 }
 
-var jobs = []job{
+var jobs = append([]job{
 	{"decision", "full routing decision (residency, 10 flags, weights, pick, done)", only(decisionJob), false},
 	{"pick", "pick and done per algorithm, with equal weights and half the endpoints busy", only(pickJob), false},
 	{"flag", "evaluating one flag with a targeting rule and a percentage", only(flagJob), false},
 	{"outcomes", "reporting a call outcome to the host", only(outcomesJob), false},
-	{"snapshot", "a full snapshot of about 78 KB, one change, a burst, to 1,000 watchers in another process", only(snapshotJob), false},
+	{"snapshot", "a full snapshot of about 78 KB, or one change, to 1,000 watchers in another process", only(snapshotJob), false},
+	{"burst", "200 changes at 1 kHz to 1,000 watchers in another process", only(burstJob), false},
 	{"memory", "host heap per idle watcher, with 10,000 watchers in another process", only(memoryRows), false},
 	{"store", "compare-and-set of a record of 256 bytes, durable", only(storeJob), false},
 	{"audit", "append an entry of about 300 bytes, durable; verify a chain", only(auditJob), false},
@@ -102,7 +104,7 @@ var jobs = []job{
 	{"proxy", "dona proxy vs. other reverse proxies, HTTP/1.1 keep-alive, 1 KiB responses", proxyJob, false},
 	{"rollout", "simulated canary rollouts with each error gate", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
-}
+}, fleetJobs()...)
 
 func main() {
 	plugins.Dispatch(benchPlugins()) // a plugin's process never gets past this line
@@ -123,8 +125,11 @@ func main() {
 }
 
 func run(name, file string) error {
+	if name == fleetGroup {
+		return runFleet(file)
+	}
 	made := map[string]string{}
-	var names []string
+	names := []string{fleetGroup}
 	for _, j := range jobs {
 		names = append(names, j.name)
 		if name != j.name && (name != "" || j.alone) {
@@ -152,7 +157,9 @@ func run(name, file string) error {
 func table(j job, rows []row, more string, named bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### %s: %s\n\n", j.name, j.does)
-	if j.alone {
+	if strings.HasPrefix(j.name, fleetGroup) {
+		b.WriteString(madeBy(fleetCommand()))
+	} else if j.alone {
 		b.WriteString(madeBy("make bench-" + j.name))
 	} else if named {
 		b.WriteString(madeBy("make bench JOB=" + j.name))

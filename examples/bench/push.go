@@ -82,10 +82,10 @@ var (
 	peerFull = side{"go-control-plane, snapshot cache", newSnapshots}
 )
 
-type pushed struct{ cpu, ms, burstCPU, burstMS float64 }
+type pushed struct{ cpu, ms float64 }
 
-// measurePushes opens all sides and takes turns; bursts only when asked.
-func measurePushes(resources, each int, bursts bool, sides ...side) (medians []pushed, err error) {
+// measurePushes opens all sides and takes turns.
+func measurePushes(resources, each int, change func(*pusher, int) (cpu, ms float64, err error), sides ...side) (medians []pushed, err error) {
 	pushers := make([]*pusher, len(sides))
 	for i, s := range sides {
 		if pushers[i], err = s.open(watchers, resources, each); err != nil {
@@ -93,34 +93,21 @@ func measurePushes(resources, each int, bursts bool, sides ...side) (medians []p
 		}
 		defer pushers[i].close()
 	}
-	all := make([][4][]float64, len(sides))
+	all := make([][2][]float64, len(sides))
 	for n := range repeats {
 		time.Sleep(quiet)
 		for i, p := range pushers {
-			c, ms, err := p.push(n)
+			time.Sleep(quiet / 10) // lets the previous side's acknowledgements finish
+			c, ms, err := change(p, n)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", sides[i].name, err)
 			}
 			all[i][0], all[i][1] = append(all[i][0], c), append(all[i][1], ms)
 		}
-		if !bursts {
-			continue
-		}
-		for i, p := range pushers {
-			time.Sleep(quiet)
-			c, ms, err := p.burst(n)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", sides[i].name, err)
-			}
-			all[i][2], all[i][3] = append(all[i][2], c), append(all[i][3], ms)
-		}
 	}
 	medians = make([]pushed, len(sides))
 	for i, a := range all {
 		medians[i] = pushed{cpu: median(a[0]), ms: median(a[1])}
-		if bursts {
-			medians[i].burstCPU, medians[i].burstMS = median(a[2]), median(a[3])
-		}
 	}
 	return medians, nil
 }
@@ -162,10 +149,21 @@ func memoryRows() (rows []row, err error) {
 	return rows, nil
 }
 
-// pushRows measures what a change and a burst cost.
+func burstJob() ([]row, error) {
+	m, err := measurePushes(200, 10, (*pusher).burst, oursDelta, peerDelta)
+	if err != nil {
+		return nil, err
+	}
+	return []row{
+		{"the whole burst", m[0].cpu, m[1].cpu, "ms CPU", peerDelta.name, 0.6, false, nil},
+		{"from the last change to full delivery", m[0].ms, m[1].ms, "ms", peerDelta.name, 0.6, false, nil},
+	}, nil
+}
+
+// pushRows measures what a single change costs.
 func pushRows() (rows []row, err error) {
 	const cpuUnit, msUnit = "µs CPU per watcher", "ms to full delivery"
-	m, err := measurePushes(200, 10, true, oursDelta, peerDelta, peerTuned)
+	m, err := measurePushes(200, 10, (*pusher).push, oursDelta, peerDelta, peerTuned)
 	if err != nil {
 		return nil, err
 	}
@@ -175,20 +173,18 @@ func pushRows() (rows []row, err error) {
 		row{"one of 2,000 endpoints changes", ours.cpu, peer.cpu, cpuUnit, peerDelta.name + ", 200 × 10", 0.4, false, nil},
 		row{"the same", ours.cpu, tuned.cpu, cpuUnit, peerTuned.name, 0.55, false, nil},
 		row{"the same", ours.ms, peer.ms, msUnit, peerDelta.name, 0, false, nil},
-		row{"a burst of 200 changes at 1 kHz", ours.burstCPU, peer.burstCPU, "ms CPU", peerDelta.name, 0.6, false, nil},
-		row{"the same", ours.burstMS, peer.burstMS, "ms from last change to full delivery", peerDelta.name, 0.6, false, nil},
 	)
-	if m, err = measurePushes(2000, 1, false, oursDelta, peerDelta); err != nil {
+	if m, err = measurePushes(2000, 1, (*pusher).push, oursDelta, peerDelta); err != nil {
 		return nil, err
 	}
 	rows = append(rows,
 		row{"one of 2,000 resources changes", m[0].cpu, m[1].cpu, cpuUnit, peerDelta.name + ", 2,000 × 1", 0.12, false, nil})
-	if m, err = measurePushes(200, 1, false, oursDelta); err != nil {
+	if m, err = measurePushes(200, 1, (*pusher).push, oursDelta); err != nil {
 		return nil, err
 	}
 	rows = append(rows,
 		row{"one of 2,000 endpoints changes, vs. 200", large.cpu, m[0].cpu, cpuUnit, "ours at 200", 1.25, false, nil})
-	if m, err = measurePushes(200, 10, false, oursFull, peerFull); err != nil {
+	if m, err = measurePushes(200, 10, (*pusher).push, oursFull, peerFull); err != nil {
 		return nil, err
 	}
 	return append(rows,

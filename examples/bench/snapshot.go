@@ -36,8 +36,7 @@ const (
 
 // snapshotJob publishes full snapshots from the real store, plane and feeds, and
 // measures this process's CPU time a watcher; the watchers are in another one. Then
-// it does so with single changes, bursts and idle watchers, beside another control
-// plane.
+// it does so with single changes, beside another control plane.
 func snapshotJob() (rows []row, err error) {
 	for _, c := range []struct {
 		conns, endpoints int

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+const (
+	fleetRegion    = "eu-west"
+	callsPerSecond = 20
+	// endpointAddress is never dialled: clients report each pick as a finished call.
+	endpointAddress = "127.0.0.1:9"
+)
+
+// registerFleet registers each service's endpoints through one client, with their
+// heartbeats spread over the interval, and returns the clients.
+func (s *site) registerFleet(services int) ([]*dona.Client, error) {
+	owners := make([]*dona.Client, services)
+	if err := spread(services, 0, func(i int) (err error) {
+		if owners[i], err = s.client(serviceName(i)); err != nil {
+			return err
+		}
+		return s.register(owners[i], serviceName(i), "endpoint-0", "v1")
+	}); err != nil {
+		return nil, err
+	}
+	return owners, spread(services*(endpointsPerService-1), heartbeat, func(i int) error {
+		return s.register(owners[i%services], serviceName(i%services), fmt.Sprint("endpoint-", 1+i/services), "v1")
+	})
+}
+
+func (s *site) register(c *dona.Client, service, id, variant string) error {
+	ctx, cancel := context.WithTimeout(s.ctx, fleetPatience)
+	defer cancel()
+	r, err := c.Register(ctx, dona.OwnEndpoint{Service: service, ID: id, Address: endpointAddress, Variant: variant, Region: fleetRegion})
+	if err != nil {
+		return err
+	}
+	return r.Wait(ctx)
+}
+
+// configure gives a service a residency policy and some flags. It retries because
+// administrative calls are rate limited.
+func (s *site) configure(service string, flags int) error {
+	err := retry(fleetPatience, 250*time.Millisecond, func(ctx context.Context) error {
+		_, err := s.admin.SetServicePolicy(ctx, &donav1.SetServicePolicyRequest{
+			Service: service, Residency: &donav1.ResidencyPolicy{AllowedRegions: []string{fleetRegion}, RuleId: "eu-only"},
+		})
+		return err
+	})
+	for i := 0; i < flags && err == nil; i++ {
+		err = retry(fleetPatience, 250*time.Millisecond, func(ctx context.Context) error { return s.setFlag(ctx, service, fmt.Sprint("flag-", i)) })
+	}
+	return err
+}
+
+func (s *site) setFlag(ctx context.Context, service, flag string) error {
+	_, err := s.admin.SetFlag(ctx, &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: service, Flag: flag, RolloutPercent: 20, RolloutVariant: "v1"}})
+	return err
+}
+
+// startServices starts a host with services that have endpoints, residency and three flags.
+func (s *site) startServices(build func() (string, error), store string, services int) error {
+	if err := s.startHost(build, store); err != nil {
+		return err
+	}
+	if err := spread(services, 0, func(i int) error { return s.configure(serviceName(i), 3) }); err != nil {
+		return err
+	}
+	_, err := s.registerFleet(services)
+	return err
+}
+
+// traffic is a set of SDK clients that each call one service.
+type traffic struct {
+	clients           []*dona.Client
+	decisions, failed atomic.Uint64
+	stop              func()
+}
+
+func (s *site) startTraffic(services, clients int) (*traffic, error) {
+	t := &traffic{clients: make([]*dona.Client, clients)}
+	targets := make([]*dona.Service, clients)
+	ready, cancelReady := context.WithTimeout(s.ctx, fleetPatience)
+	defer cancelReady()
+	if err := spread(clients, 2*time.Second, func(i int) (err error) {
+		if t.clients[i], err = s.client(serviceName(i % services)); err != nil {
+			return err
+		}
+		targets[i] = t.clients[i].Service(serviceName(i % services))
+		return targets[i].Ready(ready)
+	}); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(s.ctx)
+	var running sync.WaitGroup
+	t.stop = func() { cancel(); running.Wait() }
+	running.Go(func() {
+		// Late rounds are made up. Clients start over one second, so that they do
+		// not all report at the same moment.
+		for round, next := 1, time.Now(); ctx.Err() == nil; round++ {
+			for _, target := range targets[:min(clients, clients*round/callsPerSecond)] {
+				pick, err := target.Pick(s.ctx, dona.Request{Unit: strconv.Itoa(rand.IntN(1e6))})
+				if err != nil {
+					t.failed.Add(1)
+					continue
+				}
+				pick.Done(dona.Outcome{Success: true, Latency: 5 * time.Millisecond})
+				t.decisions.Add(1)
+			}
+			next = next.Add(time.Second / callsPerSecond)
+			time.Sleep(time.Until(next))
+		}
+	})
+	return t, nil
+}
+
+func (t *traffic) dropped() (items float64) {
+	for _, c := range t.clients {
+		items += float64(c.Stats().Dropped)
+	}
+	return items
+}
+
+// reporter returns a function that sends one report of one audited call to the first
+// service, and fails unless the host accepts all of it.
+func (s *site) reporter() (func(context.Context) error, error) {
+	service := serviceName(0)
+	conn, err := s.dial("svc/" + service)
+	var sequence uint64
+	return func(ctx context.Context) error {
+		sequence++
+		now := time.Now().UnixMilli()
+		ack, err := donav1.NewControlPlaneClient(conn).ReportStats(ctx, &donav1.StatsBatch{
+			ReporterId: "bench", Sequence: sequence,
+			Calls: []*donav1.CallOutcome{{Service: service, Variant: "v1", EndpointId: "endpoint-0", Success: true, UnixMs: now}},
+			Audits: []*donav1.AuditEvent{{Service: service, UnixMs: now, Decision: donav1.AuditEvent_DECISION_ALLOW,
+				AllowedRegions: []string{fleetRegion}, EndpointId: "endpoint-0", EndpointRegion: fleetRegion}},
+		})
+		if ack.GetDropped() > 0 {
+			return fmt.Errorf("the host dropped %d report items", ack.Dropped)
+		}
+		return err
+	}, err
+}

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"sync/atomic"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/attest"
+)
+
+type reportFigures struct {
+	usage
+	clients                 int
+	calls, entries          float64 // per second
+	dropped, storeMB        float64
+	decided, attested, lost float64 // over the whole run, including a kill
+}
+
+func fleetReports(store string) ([]row, string, error) {
+	services, clients := scaled(100), 10*scaled(100)
+	var small, large reportFigures
+	var released usage
+	// The baseline starts first, so that its slow start is over when its turn comes.
+	if err := withSite(func(baseline *site) (err error) {
+		if *fleetBaseline {
+			if err := baseline.startServices(releasedHost, store, services); err != nil {
+				return err
+			}
+		}
+		small, large, err = bothScales(clients, func(clients int) (f reportFigures, err error) {
+			f.clients = clients
+			err = withSite(func(s *site) error { return f.measure(s, store, services) })
+			return f, err
+		})
+		if err != nil || !*fleetBaseline {
+			return err
+		}
+		if _, err := baseline.startTraffic(services, clients); err != nil {
+			return err
+		}
+		time.Sleep(2 * time.Second)
+		released, err = baseline.measure("reports-baseline-"+store, *fleetSample)
+		return err
+	}); err != nil {
+		return nil, "", err
+	}
+
+	smaller := fmt.Sprintf("%d clients", small.clients)
+	first, last := large.quarterRSS()
+	rows := []row{
+		{work: "calls", ours: large.calls, peer: small.calls, unit: "/s", what: smaller},
+		{work: "host CPU (one core = 100)", ours: large.cpu, peer: released.cpu, unit: "%", what: baselineName, limit: 0.4},
+		{work: "host CPU", ours: large.cpu, peer: small.cpu, unit: "%", what: smaller},
+		atMost("peak RSS", large.peakRSS(), 300, "MB"),
+		{work: "peak RSS", ours: large.peakRSS(), peer: small.peakRSS(), unit: "MB", what: smaller},
+		{work: "median RSS in the last quarter", ours: last, peer: first, unit: "MB", what: "the first quarter", limit: 1.1},
+		atMost("audit entries", large.entries, 10, "/s"),
+		{work: "audit entries", ours: large.entries, peer: small.entries, unit: "/s", what: smaller, limit: 1.2},
+		{work: "store size", ours: large.storeMB, peer: small.storeMB, unit: "MB", what: smaller},
+	}
+	if store == "redis" {
+		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: smaller})
+	}
+	return rows, fmt.Sprintf("%d services with %d endpoints, residency and 3 flags; %d clients at %d calls/s, each with its own connection. "+
+		"Measured for %s (the release for %s), with %.0f report items dropped. "+
+		"After `kill -9` and a restart under load, verified attestations counted %.0f of %.0f decisions (a difference of %.0f), with %.0f items dropped in all.\n",
+		services, endpointsPerService, clients, callsPerSecond, *fleetDuration, *fleetSample, large.dropped,
+		large.attested, large.decided, math.Abs(large.attested-large.decided), large.lost), nil
+}
+
+func (f *reportFigures) measure(s *site, store string, services int) error {
+	if err := s.startServices(currentHost, store, services); err != nil {
+		return err
+	}
+	t, err := s.startTraffic(services, f.clients)
+	if err != nil {
+		return err
+	}
+	time.Sleep(*fleetWarmUp)
+	begin, decisions := time.Now(), t.decisions.Load()
+	before, err := s.auditEntries(services)
+	if err != nil {
+		return err
+	}
+	if f.usage, err = s.measure(fmt.Sprintf("reports-%s-%d", store, f.clients), *fleetDuration); err != nil {
+		return err
+	}
+	elapsed := time.Since(begin).Seconds()
+	f.calls, f.dropped = float64(t.decisions.Load()-decisions)/elapsed, t.dropped()
+	after, err := s.auditEntries(services)
+	if err != nil {
+		return err
+	}
+	f.entries = (after - before) / elapsed
+	if f.storeMB, err = s.storeSize(); err != nil {
+		return err
+	}
+	if n := t.failed.Load(); n > 0 {
+		return fmt.Errorf("%d picks failed", n)
+	}
+
+	s.server.Kill()
+	if err := s.runHost(); err != nil {
+		return err
+	}
+	time.Sleep(3 * time.Second)
+	t.stop()
+	time.Sleep(2 * time.Second)
+	// Clients resend their last reports after a backoff. A lasting difference is a result.
+	errBehind := errors.New("not all decisions are attested")
+	f.decided = float64(t.decisions.Load())
+	err = retry(40*time.Second, 2*time.Second, func(ctx context.Context) (err error) {
+		if f.attested, err = s.attestedDecisions(ctx, services); err == nil && f.attested < f.decided {
+			return errBehind
+		}
+		return err
+	})
+	if f.lost = t.dropped(); errors.Is(err, errBehind) {
+		return nil
+	}
+	return err
+}
+
+func (s *site) auditEntries(services int) (float64, error) {
+	var sum atomic.Uint64
+	err := spread(services, 0, func(i int) error {
+		status, err := s.admin.GetStatus(s.ctx, &donav1.GetStatusRequest{Service: serviceName(i)})
+		sum.Add(status.GetAuditSequence())
+		return err
+	})
+	return float64(sum.Load()), err
+}
+
+// attestedDecisions verifies every service's attestation and adds up its decisions.
+func (s *site) attestedDecisions(ctx context.Context, services int) (float64, error) {
+	pem, err := os.ReadFile(s.path("data/attestation.pem"))
+	if err != nil {
+		return 0, err
+	}
+	key, err := attest.ParseKey(pem)
+	if err != nil {
+		return 0, err
+	}
+	var sum atomic.Uint64
+	err = spread(services, time.Second, func(i int) error {
+		reply, err := s.admin.GetAttestation(ctx, &donav1.AttestationRequest{Service: serviceName(i)})
+		if err != nil {
+			return err
+		}
+		result, err := attest.Verify([]attest.Page{{Report: reply.ReportJson, Signature: reply.Signature}}, attest.Options{Key: key})
+		if err != nil {
+			return err
+		}
+		for _, d := range result.Decisions {
+			sum.Add(d.Count)
+		}
+		return nil
+	})
+	return float64(sum.Load()), err
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// usage is what a server consumed during a measurement.
+type usage struct {
+	cpu, redisCPU float64   // percent of one core; cpu includes plugin processes
+	rss           []float64 // MB, once a second
+}
+
+func (u usage) peakRSS() float64 {
+	if len(u.rss) == 0 {
+		return 0
+	}
+	return slices.Max(u.rss)
+}
+
+// quarterRSS returns the median RSS of the first and the last quarter.
+func (u usage) quarterRSS() (first, last float64) {
+	n := max(len(u.rss)/4, 1)
+	return median(slices.Clone(u.rss[:n])), median(slices.Clone(u.rss[len(u.rss)-n:]))
+}
+
+// measure samples the server for a duration. name identifies its profiles.
+func (s *site) measure(name string, d time.Duration) (u usage, err error) {
+	profiled := s.profile(name, d)
+	begin, server, redis := time.Now(), treeCPU(s.server.PID()), treeCPU(s.redisPID)
+	for i := range d / time.Second {
+		time.Sleep(time.Until(begin.Add((i + 1) * time.Second)))
+		_, rss, err := s.process()
+		if err != nil {
+			return u, err
+		}
+		u.rss = append(u.rss, rss)
+	}
+	elapsed := time.Since(begin).Seconds()
+	u.cpu, u.redisCPU = 100*(treeCPU(s.server.PID())-server).Seconds()/elapsed, 100*(treeCPU(s.redisPID)-redis).Seconds()/elapsed
+	return u, <-profiled
+}
+
+// process returns the CPU seconds and the RSS in MB of the server without its children.
+func (s *site) process() (seconds, rss float64, err error) {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.server.PID()))
+	if err != nil {
+		return 0, 0, fmt.Errorf("the server has exited: %w", err)
+	}
+	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+	var user, system, pages float64
+	_, err = fmt.Sscan(fields[11]+" "+fields[12]+" "+fields[21], &user, &system, &pages)
+	return (user + system) / clockTicks, pages * float64(os.Getpagesize()) / 1e6, err
+}
+
+// storeSize returns Redis's memory or the size of store.db, in MB.
+func (s *site) storeSize() (float64, error) {
+	if s.redis != nil {
+		used, err := s.redisInfo("used_memory")
+		return used / 1e6, err
+	}
+	info, err := os.Stat(s.path("data/store.db"))
+	if err != nil {
+		return 0, err
+	}
+	return float64(info.Size()) / 1e6, nil
+}
+
+// profile writes NAME.cpu and NAME.heap in the background, if -profile is set.
+func (s *site) profile(name string, d time.Duration) <-chan error {
+	done := make(chan error, 1)
+	if *fleetProfile == "" || s.command == nil {
+		close(done)
+		return done
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", s.path("debug"))
+	}}}
+	save := func(suffix, query string) error {
+		resp, err := client.Get("http://localhost/debug/pprof/" + query)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		data, err := io.ReadAll(resp.Body)
+		if err != nil || resp.StatusCode != http.StatusOK {
+			return cmp.Or(err, fmt.Errorf("profile: %s", resp.Status))
+		}
+		return os.WriteFile(filepath.Join(*fleetProfile, name+suffix), data, 0o600)
+	}
+	go func() {
+		done <- cmp.Or(os.MkdirAll(*fleetProfile, 0o700), save(".cpu", fmt.Sprint("profile?seconds=", int(d.Seconds()))), save(".heap", "heap?debug=1"))
+	}()
+	return done
+}
