@@ -1,0 +1,131 @@
+//go:build compat
+
+package compat
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/spawn"
+)
+
+var (
+	shellBlock     = regexp.MustCompile("(?ms)^```sh\n(.*?)^```")
+	documentedPort = regexp.MustCompile(`\b(639\d|76[01]\d|9090)\b`)
+	insecureTLS    = regexp.MustCompile(`curl.* (-\w*k|--insecure)|insecure_skip_verify`)
+)
+
+// guide runs sections of docs/operations.md in one shell, changing only the ports.
+type guide struct {
+	*deployment
+	page   string
+	ports  map[string]string
+	stdin  io.Writer
+	stdout *bufio.Scanner
+	kill   func()
+	steps  int
+}
+
+func newGuide(t *testing.T, v version) *guide {
+	t.Helper()
+	for _, tool := range []string{"curl", "prometheus", "redis-server", "redis-cli"} {
+		if _, err := exec.LookPath(tool); err != nil {
+			t.Skip("missing tool: " + tool)
+		}
+	}
+	page, err := os.ReadFile("../../../docs/operations.md")
+	must(t, err)
+	if command := insecureTLS.Find(page); command != nil {
+		t.Fatalf("the guide turns off TLS verification: %s", command)
+	}
+	g := &guide{deployment: &deployment{t: t, dir: t.TempDir(), cli: v}, page: string(page), ports: map[string]string{}}
+	shell := exec.Command("bash", "-e", "-o", "pipefail")
+	shell.Dir, shell.Env, shell.SysProcAttr = g.dir, spawn.Environ(os.Environ(), g.dir), &syscall.SysProcAttr{Setpgid: true}
+	g.stdin, err = shell.StdinPipe()
+	must(t, err)
+	stdout, err := shell.StdoutPipe()
+	must(t, err)
+	must(t, shell.Start())
+	g.stdout, g.kill = bufio.NewScanner(stdout), func() { _ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
+
+	g.address = g.local("127.0.0.1:7600,127.0.0.1:7610")
+	g.env = append([]string{"DONA_HOST=" + g.address, "DONA_BOOTSTRAP=" + g.local("127.0.0.1:7601"), "DONA_IDENTITY=" + g.path("a/admin/operator")}, shell.Env...)
+	g.spawner = spawn.New(g.env)
+	t.Cleanup(func() {
+		g.spawner.KillAll()
+		g.spawner.Close()
+		g.kill()
+		_ = shell.Wait()
+		for step := 1; t.Failed() && step <= g.steps; step++ {
+			t.Logf("%s\n%s", g.read(fmt.Sprint(step, ".sh")), g.read(fmt.Sprint(step, ".out")))
+		}
+	})
+	g.install(v)
+	return g
+}
+
+// install replaces the programs that the shell starts from now on.
+func (g *guide) install(v version) {
+	g.cli = v
+	must(g.t, os.RemoveAll(g.path("bin")))
+	must(g.t, os.Symlink(string(v), g.path("bin")))
+	g.sh("export PATH=$PWD/bin:$PATH")
+}
+
+// local replaces the guide's ports with free ones.
+func (g *guide) local(text string) string {
+	return documentedPort.ReplaceAllStringFunc(text, func(port string) string {
+		if g.ports[port] == "" {
+			g.ports[port] = strings.TrimPrefix(freeAddress(g.t), "127.0.0.1:")
+		}
+		return g.ports[port]
+	})
+}
+
+func (g *guide) read(name string) string {
+	text, _ := os.ReadFile(g.path(name))
+	return string(text)
+}
+
+// sh runs commands that must succeed, and returns their output so far.
+func (g *guide) sh(script string) string {
+	g.t.Helper()
+	g.steps++
+	g.write(fmt.Sprint(g.steps, ".sh"), g.local(script))
+	defer time.AfterFunc(2*patience, g.kill).Stop()
+	_, err := fmt.Fprintf(g.stdin, ". ./%[1]d.sh </dev/null >>%[1]d.out 2>&1; echo\n", g.steps)
+	if err != nil || !g.stdout.Scan() {
+		g.t.Fatalf("failed or timed out:\n%s", script)
+	}
+	return g.read(fmt.Sprint(g.steps, ".out"))
+}
+
+// follow runs the commands under a heading, whose output must contain each of want.
+func (g *guide) follow(heading string, want ...string) {
+	g.t.Helper()
+	_, section, _ := strings.Cut(g.page, "## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n##")
+	var script strings.Builder
+	for _, block := range shellBlock.FindAllStringSubmatch(section, -1) {
+		script.WriteString(block[1])
+	}
+	if script.Len() == 0 {
+		g.t.Fatalf("the guide has no commands under %q", heading)
+	}
+	start := time.Now()
+	output := g.sh(script.String())
+	g.t.Logf("%s took %s", heading, time.Since(start).Round(time.Millisecond))
+	for _, text := range want {
+		if !strings.Contains(output, text) {
+			g.t.Fatalf("%q did not print %q", heading, text)
+		}
+	}
+}
