@@ -41,6 +41,7 @@ func (h *Host) newPlugins() (*plugins.Host, error) {
 		Logger: h.log.Named("plugins"), HostVersion: Version, Builtins: builtin.All(), Registerer: h.metrics,
 		Backoff: plugins.Backoff{Min: h.config.PluginBackoff.Min, Max: h.config.PluginBackoff.Max},
 		Plugins: settings,
+		RunDir:  h.config.PluginRunDir,
 		OnEvent: h.record,
 	}
 	for text, socket := range h.config.Attach {

@@ -251,15 +251,6 @@ func sortedIDs[V any](m map[ID]V) []ID {
 	return ids
 }
 
-func defaultRunDir(tmp string) string {
-	name := fmt.Sprintf("dona-%d", os.Getuid())
-	dir := filepath.Join(tmp, name)
-	if !filepath.IsAbs(dir) || len(dir) > maxSocketPath-runDirOverhead {
-		return filepath.Join("/tmp", name)
-	}
-	return dir
-}
-
 // ownExe is this program as it is running: on Linux that stays true when the
 // file is replaced by an upgrade.
 func ownExe() (string, error) {

@@ -45,9 +45,25 @@ type runDir struct {
 	lock *os.File
 }
 
+func defaultRunDir(tmp string) string {
+	name := fmt.Sprintf("dona-%d", os.Getuid())
+	if !filepath.IsAbs(tmp) || len(filepath.Join(tmp, name)) > maxSocketPath-runDirOverhead {
+		tmp = "/tmp"
+	}
+	// A container with a read-only root, with or without /tmp, still has /dev/shm.
+	err := unix.Access(tmp, unix.W_OK)
+	if errors.Is(err, unix.ENOENT) {
+		err = unix.Access(filepath.Dir(tmp), unix.W_OK)
+	}
+	if (errors.Is(err, unix.EROFS) || errors.Is(err, unix.EACCES)) && unix.Access("/dev/shm", unix.W_OK) == nil {
+		tmp = "/dev/shm"
+	}
+	return filepath.Join(tmp, name)
+}
+
 func openRunDir(parent string) (*runDir, error) {
 	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return nil, fmt.Errorf("create plugin run directory: %w", err)
+		return nil, fmt.Errorf("create plugin run directory: %w; set TMPDIR, or the host's plugins.run_dir, to a writable directory", err)
 	}
 	if err := private(parent); err != nil {
 		return nil, err
@@ -55,7 +71,7 @@ func openRunDir(parent string) (*runDir, error) {
 	sweepRunDirs(parent)
 	path, err := makeRunDir(parent)
 	if err != nil {
-		return nil, fmt.Errorf("create plugin run directory: %w", err)
+		return nil, fmt.Errorf("create plugin run directory: %w; set TMPDIR, or the host's plugins.run_dir, to a writable directory", err)
 	}
 	lock, err := lockFile(filepath.Join(path, lockName))
 	if err != nil {

@@ -80,6 +80,7 @@ type Config struct {
 
 	PluginDir     string
 	Attach        map[string]string // sockets by "<kind>/<name>", of plugins that others have started
+	PluginRunDir  string
 	PluginBackoff Backoff
 	Plugins       map[string]Plugin // by "<kind>/<name>"
 }
@@ -340,6 +341,9 @@ func Settings() []Setting {
 		{Key: "plugins.dir", Flag: "plugin-dir", Default: "",
 			Help: "directory for external plugins and plugins.lock; with --dev, unpinned plugins also run",
 			set:  text(func(c *Config) *string { return &c.PluginDir })},
+		{Key: "plugins.run_dir", Flag: "plugin-run-dir", Default: "",
+			Help: "private directory (absolute path, at most 53 bytes) for plugin sockets and script copies; defaults to one in TMPDIR, or in /dev/shm if that is read-only",
+			set:  text(func(c *Config) *string { return &c.PluginRunDir })},
 		{Key: "plugins.attach", Flag: "attach", Default: "",
 			Help: "comma-separated KIND/NAME=SOCKET of plugins started with --attach, such as in a debugger; requires --dev",
 			set:  attach},

@@ -25,15 +25,23 @@ type file struct {
 	name   string // by which it is looked for there
 }
 
-// open walks from DIR to a file, component by component, and refuses it when
-// anything on the way lets somebody else choose what is there.
 func (d *Dir) open(rel string) (*file, error) {
+	full, info, err := d.walk(rel)
+	if err != nil {
+		return nil, err
+	}
+	return d.openFile(full, info, filepath.Join(d.path, rel))
+}
+
+// walk goes from DIR to a file, component by component, and refuses it when
+// anything on the way lets somebody else choose what is there.
+func (d *Dir) walk(rel string) (string, fs.FileInfo, error) {
 	info, err := os.Lstat(d.path)
 	if err != nil {
-		return nil, fmt.Errorf("plugin directory %s: %w", d.path, unwrapped(err))
+		return "", nil, fmt.Errorf("plugin directory %s: %w", d.path, unwrapped(err))
 	}
 	if err := trusted(d.path, info); err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	at, rest, links := ".", strings.Split(rel, "/"), 0
 	for len(rest) > 0 {
@@ -44,7 +52,7 @@ func (d *Dir) open(rel string) (*file, error) {
 			continue
 		case "..":
 			if at == "." {
-				return nil, fmt.Errorf("%s: a symbolic link in the path points outside the plugin directory; replace the link with its target", filepath.Join(d.path, rel))
+				return "", nil, fmt.Errorf("%s: a symbolic link in the path points outside the plugin directory; replace the link with its target", filepath.Join(d.path, rel))
 			}
 			at = filepath.Dir(at)
 			continue
@@ -53,33 +61,33 @@ func (d *Dir) open(rel string) (*file, error) {
 		full := filepath.Join(d.path, next)
 		info, err := os.Lstat(full)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w; install the plugin", full, unwrapped(err))
+			return "", nil, fmt.Errorf("%s: %w; install the plugin", full, unwrapped(err))
 		}
 		switch {
 		case info.Mode()&fs.ModeSymlink != 0:
 			if links++; links > maxLinks {
-				return nil, fmt.Errorf("%s: more than %d symbolic links in the path; replace the links with their target", filepath.Join(d.path, rel), maxLinks)
+				return "", nil, fmt.Errorf("%s: more than %d symbolic links in the path; replace the links with their target", filepath.Join(d.path, rel), maxLinks)
 			}
 			to, err := os.Readlink(full)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", full, unwrapped(err))
+				return "", nil, fmt.Errorf("%s: %w", full, unwrapped(err))
 			}
 			if filepath.IsAbs(to) {
-				return nil, fmt.Errorf("%s is a symbolic link to %s: links must be relative and stay within %s; replace the link with its target", full, to, d.path)
+				return "", nil, fmt.Errorf("%s is a symbolic link to %s: links must be relative and stay within %s; replace the link with its target", full, to, d.path)
 			}
 			rest = append(strings.Split(filepath.ToSlash(to), "/"), rest...)
 			continue
 		case len(rest) == 0:
-			return d.openFile(full, info, filepath.Join(d.path, rel))
+			return full, info, nil
 		case !info.IsDir():
-			return nil, fmt.Errorf("%s is not a directory: expected %s", full, filepath.Join(d.path, rel))
+			return "", nil, fmt.Errorf("%s is not a directory: expected %s", full, filepath.Join(d.path, rel))
 		}
 		if err := trusted(full, info); err != nil {
-			return nil, err
+			return "", nil, err
 		}
 		at = next
 	}
-	return nil, fmt.Errorf("%s is a directory; replace it with the plugin executable", filepath.Join(d.path, rel))
+	return "", nil, fmt.Errorf("%s is a directory; replace it with the plugin executable", filepath.Join(d.path, rel))
 }
 
 // trusted refuses what others than its owner can change, and owners other than
@@ -88,8 +96,8 @@ func trusted(full string, info fs.FileInfo) error {
 	if info.Mode().IsRegular() && info.Mode()&(fs.ModeSetuid|fs.ModeSetgid) != 0 {
 		return fmt.Errorf("%s is setuid or setgid: a plugin runs as the host's user; run chmod ug-s on it", full)
 	}
-	if mode := info.Mode().Perm(); mode&0o022 != 0 {
-		return fmt.Errorf("%s has mode %#o and is writable by group or others; run chmod go-w on it", full, mode)
+	if mode := info.Mode().Perm(); mode&0o022 != 0 && !onReadOnlyMount(full) {
+		return fmt.Errorf("%s has mode %#o and is writable by group or others; run chmod go-w on it, or mount it read-only", full, mode)
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok && st.Uid != 0 && int(st.Uid) != os.Geteuid() {
 		return fmt.Errorf("%s belongs to user %d: the owner must be the host's user (%d) or root; run chown on it", full, st.Uid, os.Geteuid())

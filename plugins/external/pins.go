@@ -31,15 +31,14 @@ func (d *Dir) Pins() (*lock.Lock, error) {
 	if err := trusted(d.path, dir); err != nil {
 		return nil, err
 	}
-	path := d.LockPath()
-	info, err := os.Lstat(path)
+	path, info, err := d.statLock()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return new(lock.Lock), nil
 	case err != nil:
-		return nil, fmt.Errorf("%s: %w", path, unwrapped(err))
+		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is not a regular file (symbolic links are not supported); replace it with a regular file", path)
+		return nil, fmt.Errorf("%s is not a regular file; replace it with a regular file", path)
 	}
 	if err := trusted(path, info); err != nil {
 		return nil, err

@@ -72,7 +72,7 @@ func (e *StartError) why() string {
 		}
 		return text + ": loader or interpreter not found"
 	case errors.Is(e.Err, syscall.EACCES):
-		return text + ": the file must be executable and its file system must not be mounted noexec"
+		return text + ": the file must be executable and its file system must not be mounted noexec; a script runs from a copy in TMPDIR or plugins.run_dir"
 	}
 	return text
 }
