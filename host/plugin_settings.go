@@ -35,6 +35,7 @@ type pluginState struct {
 	installed atomic.Pointer[statev1.HostPlugins]
 
 	reloading sync.Mutex
+	reloaded  atomic.Pointer[config.Config]  // nil before the first reload
 	load      func() (*config.Config, error) // nil: only secret files are read again
 }
 
@@ -89,7 +90,10 @@ func (h *Host) reconfigurePlugins() (changed []plugins.ID, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return h.plugins.Reconfigure(settings)
+	if changed, err = h.plugins.Reconfigure(settings); err == nil {
+		h.pluginState.reloaded.Store(c)
+	}
+	return changed, err
 }
 
 // pluginSettings converts the plugins section and resolves its secrets.

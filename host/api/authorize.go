@@ -9,10 +9,6 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protopath"
-	"google.golang.org/protobuf/reflect/protorange"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -42,8 +38,8 @@ func (c *caller) authorize(req any) error {
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
 		return nil
 	case *donav1.SetServicePolicyRequest:
-		if r.Residency != nil || r.ClearResidency || r.AuditPerBatch != nil {
-			return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
+		if err := denyAdminSettings(r); err != nil {
+			return err
 		}
 		service = r.Service
 	case *donav1.SetFlagRequest:
@@ -59,19 +55,6 @@ func (c *caller) authorize(req any) error {
 		return errOutOfScope
 	}
 	return denySecretReferences(req.(proto.Message))
-}
-
-// denySecretReferences keeps a deployer from pairing one of the host's secrets with a
-// server of its choice in a plugin configuration.
-func denySecretReferences(req proto.Message) error {
-	return protorange.Range(req.ProtoReflect(), func(at protopath.Values) error {
-		if m, ok := at.Index(-1).Value.Interface().(protoreflect.Message); ok {
-			if v, ok := m.Interface().(*structpb.Value); ok && strings.HasPrefix(v.GetStringValue(), "secret:") {
-				return refusal.New(refusal.Denied, "a secret: reference in a plugin configuration requires the admin role")
-			}
-		}
-		return nil
-	})
 }
 
 // createsOperator reports whether a request would let a token's holder keep

@@ -41,6 +41,10 @@ type ControlPlane struct {
 	Wall     Clock
 	Stopping <-chan struct{} // closed when streams have to move to another host
 
+	// ConfiguredServer reports whether a deployer may send a provider's queries to a URL.
+	// If it is nil, no URL is allowed.
+	ConfiguredServer func(provider, url string) bool
+
 	watches  watches
 	sharings sharings
 	ingress  ingressFeed
@@ -149,6 +153,9 @@ func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServ
 
 // StartRollout starts a canary.
 func (s *ControlPlane) StartRollout(ctx context.Context, req *donav1.StartRolloutRequest) (*donav1.Empty, error) {
+	if err := s.authorizeQueries(ctx, req); err != nil {
+		return nil, err
+	}
 	return &donav1.Empty{}, s.Rollouts.Start(ctx, actor(ctx), req)
 }
 

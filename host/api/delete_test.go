@@ -101,7 +101,7 @@ func testDelete(t *testing.T, st *keyLog) {
 	workload := s.login("/svc/web").overGRPC
 	beats := registering(t, workload, "web", "a")
 	now := time.Now().UnixMilli()
-	_, err := donav1.NewControlPlaneClient(workload).ReportStats(ctx(t), &donav1.StatsBatch{
+	_, err := donav1.NewControlPlaneClient(workload).ReportStats(ctx(t), &donav1.StatsBatch{ReporterId: "r", Sequence: 1,
 		Calls:     []*donav1.CallOutcome{{Service: "web", Variant: "v1", EndpointId: "a", UnixMs: now}},
 		Exposures: []*donav1.Exposure{{Service: "web", Flag: "f", Variant: "v1", Reason: donav1.Reason_REASON_SPLIT, UnixMs: now}},
 	})

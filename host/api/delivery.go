@@ -8,7 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// RegisterArtifact keeps a build of a service for good.
+// RegisterArtifact records a build of a service.
 func (s *ControlPlane) RegisterArtifact(ctx context.Context, req *donav1.RegisterArtifactRequest) (*donav1.Artifact, error) {
 	return s.Delivery.RegisterArtifact(ctx, actor(ctx), req)
 }
@@ -20,6 +20,9 @@ func (s *ControlPlane) CreateRelease(ctx context.Context, req *donav1.CreateRele
 
 // StartDeployment begins to bring a release to where requests are.
 func (s *ControlPlane) StartDeployment(ctx context.Context, req *donav1.StartDeploymentRequest) (*donav1.Deployment, error) {
+	if err := s.authorizeQueries(ctx, req.Canary); err != nil {
+		return nil, err
+	}
 	return s.Delivery.Start(ctx, actor(ctx), req)
 }
 

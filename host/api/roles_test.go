@@ -148,6 +148,8 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 				{"DeleteService", `{"service":"web"}`, codes.PermissionDenied}, // would lift the sharing rule
 				{"SetServicePolicy", `{"service":"web","probe":"http","probe_config":{"password":"secret:KEY"}}`, codes.PermissionDenied},
 				{"SetServicePolicy", `{"service":"web","strategy_config":{"a":[{"b":"secret:KEY"}]}}`, codes.PermissionDenied},
+				{"SetServicePolicy", `{"service":"web","probe":"http","probe_config":{"allow":["loopback"]}}`, codes.PermissionDenied},
+				{"StartDeployment", `{"release_id":"web/1","canary":{"analysis":[{"prometheus_url":"http://unlisted.invalid"}]}}`, codes.PermissionDenied},
 				{"StartRollout", `{"service":"web","analysis":[{"config":{"key":"secret:KEY"}}]}`, codes.PermissionDenied},
 				{"StartDeployment", `{"release_id":"web/1","canary":{"analysis":[{"config":{"key":"secret:KEY"}}]}}`, codes.PermissionDenied},
 			} {

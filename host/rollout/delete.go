@@ -4,6 +4,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/internal/purge"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -19,6 +20,9 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 		return refusal.New(refusal.Precondition, "service %s has rollout %s in progress; abort it first", service, r.GetId())
 	}
 	keys := []string{recordKey(service), countsKey(service), openKey(service)}
+	for query := range limits.AnalysisQueries {
+		keys = append(keys, runKey(service, query))
+	}
 	for _, key := range keys {
 		if err := tx.Delete(key); err != nil {
 			return err
