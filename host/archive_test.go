@@ -3,6 +3,7 @@ package host_test
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -38,7 +39,17 @@ func TestArchiveOnASmallRedis(t *testing.T) {
 	var hosts [2]*running
 	var admins [2]*grpc.ClientConn
 	for i := range hosts {
-		hosts[i] = start(t, map[string]string{"dev": "false", "identity-dir": own, "trust-domain": domain, "attestation-key": keyFile,
+		dir := filepath.Join(t.TempDir(), "data")
+		if i > 0 { // all hosts need the CA key
+			keys, _ := filepath.Glob(filepath.Join(hosts[0].dir, "ca/*.pem"))
+			check(t, os.MkdirAll(filepath.Join(dir, "ca"), 0o700))
+			for _, name := range keys {
+				text, err := os.ReadFile(name)
+				check(t, err)
+				check(t, os.WriteFile(filepath.Join(dir, "ca", filepath.Base(name)), text, 0o600))
+			}
+		}
+		hosts[i] = start(t, map[string]string{"data-dir": dir, "dev": "false", "identity-dir": own, "trust-domain": domain, "attestation-key": keyFile,
 			"store": "redis://" + server.Addr, "redis-cluster": "archive"})
 		admins[i] = hosts[i].as(ca.Source("/admin/ann"))
 	}

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/attest"
 )
 
 // A Peer is another host of the store.
@@ -172,6 +174,11 @@ func (r *Retention) adoptFile(ctx context.Context, chain string, file segment) (
 	evidence, err := storedEvidence(ctx, r.o.Store, chain, evidenceNames(c.lines))
 	if err != nil {
 		return s, err
+	}
+	if packed, err := r.dir(chain).read(s.file(attest.EvidenceSuffix)); err == nil { // its catalog row was lost
+		if err := attest.ReadEvidenceArchive(bytes.NewReader(packed), func(name string, data []byte) { evidence[name] = data }); err != nil {
+			return s, err
+		}
 	}
 	s.host, s.evidence = r.o.HostID, len(evidence)
 	if err := r.dir(chain).writeEvidence(s, evidence); err != nil {
