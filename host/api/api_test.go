@@ -200,6 +200,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 		ControlPlane: control, Checkers: &api.CheckerControlPlane{Tasks: checks, Stopping: stopping},
 		Workers: &api.WorkerControlPlane{Fleet: proxies, Stopping: stopping}, PoolAdmin: &api.PoolAdmin{Pool: proxies}, Published: proxies.Environment,
 		HostAdmin: &api.HostAdmin{HostID: "h1", Version: "test", Store: st, Actions: actions, Audit: ledger, Sessions: sessions,
+			Archive: audit.NewRetention(audit.RetainOptions{Store: st, Log: ledger, Dir: t.TempDir()}),
 			Plugins: fake, Alarms: func() []string { return nil }, Stopping: stopping, Identities: issuer,
 			Operate: api.StoreOperations{
 				Check:  func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, st, "example.org") },

@@ -279,6 +279,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.HostAdmin_ReloadPlugin_FullMethodName, // starts a process
 			donav1.HostAdmin_CheckStore_FullMethodName,   // reads all of the store
 			donav1.HostAdmin_BackupStore_FullMethodName,
+			donav1.HostAdmin_PruneAudit_FullMethodName,
 			controlplanev1.PoolAdmin_ImportProxies_FullMethodName, // many transactions, one after the other
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)

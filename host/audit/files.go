@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/atomicfile"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -200,16 +201,7 @@ func (d archiveDir) writeCompressed(name string, write func(io.Writer) error) er
 	if err := errors.Join(write(zipped), zipped.Close(), os.MkdirAll(string(d), 0o700)); err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(string(d), ".segment.*") // 0600
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(tmp.Name()) }()
-	_, err = data.WriteTo(tmp)
-	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), d.path(name)); err != nil {
+	if err := atomicfile.Write(d.path(name), data.Bytes()); err != nil {
 		return err
 	}
 	return errors.Join(syncDir(string(d)), syncDir(d.path("..")), syncDir(d.path("../..")))
