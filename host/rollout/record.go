@@ -83,7 +83,8 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
 		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
-		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(), reinstated: r.GetReinstated(),
+		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
+		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(),
 	}
 	switch {
 	case s.Phase < Pending || s.Phase > Superseded:
@@ -109,7 +110,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.UnmeasuredMs, r.StalledMs = uint64(n.unmeasured.Milliseconds()), uint64(n.stalled.Milliseconds())
 	r.AwaitingApproval, r.Approved, r.Interrupted = n.awaitingApproval, n.approved, n.interrupted
 	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()
-	r.Reinstated, r.VerifyAfterUnix = n.reinstated, 0
+	r.Reinstated, r.WithdrawnShare, r.VerifyAfterUnix = n.reinstated, n.withdrawnShare, 0
 	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors

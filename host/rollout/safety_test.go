@@ -427,7 +427,7 @@ func TestTrafficGoesToAVariantThatServes(t *testing.T) {
 	})
 }
 
-func TestRollbackToIdleStableIsVerified(t *testing.T) {
+func TestRollbackIsVerified(t *testing.T) {
 	const reinstated = "HOLDING v2=99 v1=1"
 	flawed, broken := behaviour{failed: 10}, behaviour{failed: 100}
 	rollBack := func(r *rig, settings string, canary behaviour) {
@@ -467,6 +467,40 @@ func TestRollbackToIdleStableIsVerified(t *testing.T) {
 			then(r)
 			r.want(rolledBack)
 			r.wantAlarms(0)
+		})
+	}
+	withRig(t, "stable crashes on its first request", func(r *rig) {
+		rollBack(r, "", flawed)
+		r.down("v1", "eu", session.Broken)
+		r.wait(1)
+		r.want("HOLDING v2=100")
+		r.up("v1", "eu")
+		r.healthy(5)
+		r.want(rolledBack)
+	})
+	withRig(t, "stable is far worse", func(r *rig) {
+		rollBack(r, "", flawed)
+		r.serve(3, flawed, behaviour{failed: 80})
+		r.want(reinstated)
+	})
+	withRig(t, "abort and rollback of an early step", func(r *rig) {
+		r.begin("")
+		r.healthy(5)
+		r.do("ABORT")
+		r.do("ROLLBACK")
+		r.serve(3, behaviour{}, broken)
+		r.want("HOLDING v2=25 v1=75")
+		r.healthy(2)
+		r.want(rolledBack)
+	})
+	for want, stable := range map[string]behaviour{reinstated: broken, "PENDING v1=100 !v2": {}} {
+		withRig(t, "another rollout starts", func(r *rig) {
+			rollBack(r, "", flawed)
+			r.begin(`canary_variant:"v3"`)
+			r.serve(6, flawed, stable)
+			if r.want(want); r.record().Previous != nil {
+				r.t.Fatal("the previous rollout is still stored")
+			}
 		})
 	}
 	withRig(t, "stable hangs after a promotion", func(r *rig) {

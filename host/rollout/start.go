@@ -195,7 +195,7 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 			return err
 		}
 	}
-	if p.begun, err = c.begin(tx, actor, p.id, fallbackFor(s, req), specOf(req), req); err != nil {
+	if p.begun, err = c.begin(tx, actor, p.id, s, specOf(req), req); err != nil {
 		return err
 	}
 	return p.away // last: what else is refused is refused whether or not the plugin is there
@@ -294,12 +294,13 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, stable string) error {
 	return nil
 }
 
-func (c *Controller) begin(tx store.Tx, actor, id, fallback string, spec, req *donav1.StartRolloutRequest) (*statev1.Rollout, error) {
+func (c *Controller) begin(tx store.Tx, actor, id string, before *scene, spec, req *donav1.StartRolloutRequest) (*statev1.Rollout, error) {
 	service := spec.GetService()
 	now := toMS(tx.Now())
 	r := &statev1.Rollout{
 		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1,
-		Reason: "waiting for an eligible endpoint of " + spec.GetCanaryVariant(), FallbackVariant: fallback,
+		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
+		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req),
 	}
 	s, err := stateOf(r)
 	if err != nil {

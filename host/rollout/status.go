@@ -77,6 +77,9 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 		}
 	}
 	st.Reason = reason(s, e, st)
+	if r.GetVerifyAfterUnix() != 0 && s.withdrawnShare > maxComparableShare {
+		st.Reason += "; verifying that " + s.Plan.Stable + " can serve"
+	}
 	return st, nil
 }
 

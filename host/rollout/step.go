@@ -45,7 +45,7 @@ type State struct {
 	controlSplit, keepSplit    bool
 	interrupted, reinstated    bool
 	deferred                   Phase
-	crashes                    uint32
+	crashes, withdrawnShare    uint32
 	fallback                   string
 	stepsStarted               []int64
 	queryFailures              []*statev1.QueryFailures
@@ -65,7 +65,7 @@ func (s State) share() uint32 {
 	case s.Phase == Promoted:
 		return fullShare
 	case s.reinstated:
-		return fullShare - trialShare
+		return min(s.withdrawnShare, fullShare-trialShare)
 	case !s.inStep(), s.deferred != 0 && !s.keepSplit:
 		return 0
 	case s.controlSplit:
@@ -261,6 +261,12 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	n := &d.Next
 	if n.deferred == RolledBack {
 		to = RolledBack // an abort does not cancel the quarantine
+	}
+	if n.deferred == 0 && n.Phase != Aborted {
+		n.withdrawnShare = n.share()
+	}
+	if e.fleet.stableDown {
+		n.withdrawnShare = fullShare // by failover
 	}
 	if e.fleet.stableBroken && e.Op == NoOp {
 		return

@@ -1,20 +1,22 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// An idle stable variant can pass its health checks and still fail requests, and
-// only traffic reveals that. A rollback or abort to one takes effect immediately
+// A stable variant can pass its health checks and still fail requests, and
+// only traffic reveals that. A rollback or abort takes effect immediately
 // and is verified afterwards. If stable fails, the canary is reinstated and the
-// action is deferred until a small share of trial traffic succeeds.
+// action is deferred until stable serves its remaining share, at least trialShare.
 const (
 	verifyIndex  = "rollout/verify"
 	verifyPeriod = 5 * time.Minute
@@ -56,12 +58,44 @@ func (o outcomes) serving(calls uint64) bool {
 	return enough && r.value() <= 0.2
 }
 
-// needsVerification reports whether d ends the rollout by moving traffic from a
-// canary that serves to a stable variant that has had little or none.
+// farWorseThan reports whether o fails most calls, at twice the other's rate or more.
+func (o outcomes) farWorseThan(other outcomes) bool {
+	own, enough := o.latest(2 * minBaseline)
+	theirs, known := other.latest(minBaseline)
+	low, _ := own.interval(passZ)
+	return enough && known && low > 0.5 && theirs.value() <= own.value()/2
+}
+
+// needsVerification reports whether d ends the rollout by taking traffic from a
+// canary that serves.
 func needsVerification(s *scene, d Decision) bool {
-	idle := s.state.starvesStable() || s.state.deferred != 0
-	return (d.Event == Rollback || d.Event == WasAborted) && idle &&
+	if s.state.Phase == Aborted && d.Event == Rollback {
+		return s.record.GetVerifyAfterUnix() != 0
+	}
+	return (d.Event == Rollback || d.Event == WasAborted) && d.Next.withdrawnShare > 0 &&
 		s.evidence.Endpoints > 0 && !s.evidence.Traffic.canaryRecent.failing()
+}
+
+// awaitingVerification returns the current rollout, the one before it, or nil.
+func awaitingVerification(s *scene) *statev1.Rollout {
+	switch {
+	case s == nil:
+		return nil
+	case s.record.GetPrevious() != nil:
+		return s.record.GetPrevious()
+	case s.record.GetVerifyAfterUnix() != 0:
+		return s.record
+	}
+	return nil
+}
+
+// stillToVerify returns the rollout whose verification continues after req starts.
+func stillToVerify(s *scene, req *donav1.StartRolloutRequest) *statev1.Rollout {
+	r := awaitingVerification(s)
+	if spec := r.GetSpec(); spec.GetStableVariant() != req.GetStableVariant() || spec.GetCanaryVariant() == req.GetCanaryVariant() {
+		return nil
+	}
+	return r
 }
 
 // verifyRollbacks checks every rollback and abort that awaits verification.
@@ -89,46 +123,68 @@ func (c *Controller) verifyRollbacks(ctx context.Context, services []store.Entry
 
 // verify returns the new record if it reinstated the canary.
 func (c *Controller) verify(tx store.Tx, service string, durability store.Durability) (*statev1.Rollout, error) {
-	s, err := c.scene(tx, service)
+	current, err := c.scene(tx, service)
 	if err != nil {
 		return nil, err
 	}
-	if s == nil || s.record.GetVerifyAfterUnix() == 0 {
+	s := &scene{record: awaitingVerification(current)}
+	if s.record == nil {
 		return nil, tx.IndexDelete(verifyIndex, service)
 	}
-	weights, _, err := c.o.Service.Weights(tx, service)
-	if err != nil {
+	s.now = current.now
+	if s.state, err = stateOf(s.record); err != nil {
 		return nil, err
 	}
-	var window statev1.Window
-	if err := loadOptional(tx, windowKey(service, s.state.Plan.Stable), &window); err != nil {
+	var stableWindow, canaryWindow statev1.Window
+	weights, _, weightsErr := c.o.Service.Weights(tx, service)
+	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
+	if err := cmp.Or(err, weightsErr,
+		loadOptional(tx, windowKey(service, s.state.Plan.Stable), &stableWindow),
+		loadOptional(tx, windowKey(service, s.state.Plan.Canary), &canaryWindow),
+	); err != nil {
 		return nil, err
 	}
-	stable := outcomesAfter(&window, s.record.GetVerifyAfterUnix())
-	switch expired := s.now.Sub(fromMS(s.record.GetEndedMs())) > verifyPeriod; {
-	case expired, weights.GetRolloutId() != s.state.ID, len(stable) >= 3 && stable.serving(minBaseline):
-		s.record.VerifyAfterUnix = 0
-		return nil, store.Save(tx, recordKey(service), s.record)
-	case !stable.failing(), s.evidence.Endpoints == 0:
+	stable := outcomesAfter(&stableWindow, s.record.GetVerifyAfterUnix())
+	f := &s.evidence.fleet
+	// A later rollout's canary takes over by itself while stable has no endpoint.
+	f.stableDown = current.evidence.fleet.stableDown && (!current.state.Phase.Live() || current.evidence.Endpoints == 0)
+	f.stableBroken = !current.evidence.fleet.stableDown && (stable.failing() || stable.farWorseThan(outcomesAfter(&canaryWindow, 0)))
+	switch {
+	case s.now.Sub(fromMS(s.record.GetEndedMs())) > verifyPeriod,
+		weights.GetRolloutId() != current.state.ID,
+		current.state.share() >= s.state.withdrawnShare,
+		!f.stableDown && len(stable) >= 3 && stable.serving(minBaseline):
+		s.record.VerifyAfterUnix, current.record.Previous = 0, nil
+		return nil, store.Save(tx, recordKey(service), current.record)
+	case !f.stableDown && !f.stableBroken, s.evidence.Endpoints == 0:
 		return nil, nil
 	case durability != store.Hard:
 		return nil, errTransition
 	}
-	return c.reinstate(tx, service, s)
+	return c.reinstate(tx, service, s, current)
 }
 
-func (c *Controller) reinstate(tx store.Tx, service string, s *scene) (*statev1.Rollout, error) {
+// reinstate defers the rollback or abort of s. It supersedes a later rollout, whose
+// stable variant is the one that failed.
+func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (*statev1.Rollout, error) {
 	actor, p := "host:"+c.o.HostID, s.state.Plan
+	why := p.Canary + " was reinstated because " + p.Stable + " " + s.evidence.stableProblem()
+	if current.state.Phase.Live() {
+		d := Decision{Next: current.state}
+		d.move(Replaced, Superseded, "stable unavailable", why)
+		if _, err := c.commit(tx, service, current, d, actor); err != nil {
+			return nil, err
+		}
+	}
 	quarantined, err := c.isQuarantined(tx, service, p.Canary)
 	if err == nil && quarantined {
-		err = c.lift(tx, actor, service, p.Canary, "rollback deferred: "+p.Stable+" fails its requests")
+		err = c.lift(tx, actor, service, p.Canary, why)
 	}
 	if err != nil {
 		return nil, err
 	}
 	d := Decision{Next: s.state}
 	d.move(Held, Holding, "stable unavailable", s.state.Reason)
-	d.Next.deferred, d.Next.reinstated = s.state.Phase, true
-	s.evidence.fleet.stableBroken = true
+	d.Next.deferred, d.Next.reinstated = s.state.Phase, s.evidence.fleet.stableBroken
 	return c.commit(tx, service, s, d, actor)
 }

@@ -63,7 +63,9 @@ type Rollout struct {
 	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
 	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
 	VerifyAfterUnix     int64                   `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
-	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; stable receives only trial traffic
+	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
+	WithdrawnShare      uint32                  `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
+	Previous            *Rollout                `protobuf:"bytes,53,opt,name=previous,proto3" json:"previous,omitempty"`                                         // the preceding rollout, while it awaits verification
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -369,6 +371,20 @@ func (x *Rollout) GetReinstated() bool {
 		return x.Reinstated
 	}
 	return false
+}
+
+func (x *Rollout) GetWithdrawnShare() uint32 {
+	if x != nil {
+		return x.WithdrawnShare
+	}
+	return 0
+}
+
+func (x *Rollout) GetPrevious() *Rollout {
+	if x != nil {
+		return x.Previous
+	}
+	return nil
 }
 
 type QueryFailures struct {
@@ -1025,7 +1041,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xa0\f\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xf8\f\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1076,7 +1092,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x11verify_after_unix\x182 \x01(\x03R\x0fverifyAfterUnix\x12\x1e\n" +
 	"\n" +
 	"reinstated\x183 \x01(\bR\n" +
-	"reinstated\">\n" +
+	"reinstated\x12'\n" +
+	"\x0fwithdrawn_share\x184 \x01(\rR\x0ewithdrawnShare\x12-\n" +
+	"\bprevious\x185 \x01(\v2\x11.state.v1.RolloutR\bprevious\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
@@ -1177,22 +1195,23 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	11, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
 	12, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
-	3,  // 7: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	13, // 8: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	7,  // 9: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	7,  // 10: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	7,  // 11: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	7,  // 12: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	7,  // 13: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	6,  // 14: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	7,  // 15: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	9,  // 16: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	14, // 17: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
+	3,  // 8: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	13, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	7,  // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	7,  // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	7,  // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	7,  // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	7,  // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	6,  // 15: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	7,  // 16: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	9,  // 17: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	14, // 18: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
