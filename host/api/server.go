@@ -96,8 +96,8 @@ func NewEdge(o Options) (*Edge, error) {
 	g.door = newDoor(o, g.metrics)
 	options := append(snapshot.ServerOptions(),
 		grpc.ForceServerCodecV2(g.parsing),
-		grpc.ChainUnaryInterceptor(g.unary),
-		grpc.ChainStreamInterceptor(g.stream),
+		grpc.ChainUnaryInterceptor(unaryRetryOnExpiry, g.unary),
+		grpc.ChainStreamInterceptor(streamRetryOnExpiry, g.stream),
 		grpc.MaxConcurrentStreams(o.Bounds.Streams),
 		grpc.MaxRecvMsgSize(o.Bounds.MessageBytes),
 		grpc.MaxSendMsgSize(snapshot.MaxFrame),
