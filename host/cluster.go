@@ -13,7 +13,8 @@ import (
 // newCluster requires the store and the host ID.
 func (h *Host) newCluster() *cluster.Node {
 	return cluster.New(cluster.Options{
-		Store: h.store, Shared: h.shared(), Audit: h.ledger, HostID: h.id, Version: Version,
+		Plugins: h.pluginState.installed.Load,
+		Store:   h.store, Shared: h.shared(), Audit: h.ledger, HostID: h.id, Version: Version,
 		TrustDomain: h.config.TrustDomain, Replicas: h.config.RedisReplicas, Alarms: &h.alarms, Logger: h.log,
 	})
 }

@@ -151,7 +151,7 @@ func initialise(dir string, settings *initSettings, name string, stdout, stderr 
 		if err != nil && settings.config.Store != "embedded" && settings.join == "" && len(keys) > 0 {
 			err = fmt.Errorf("%w; the store may already use the new CA, so its key was kept; finish with: dona-host operator %s", err, quoted(dir))
 		} else if err != nil { // nothing of it was there before
-			for _, made := range []string{configFile, dataFolder, adminFolder} {
+			for _, made := range []string{configFile, dataFolder, adminFolder, pluginFolder} {
 				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, made)))
 			}
 			if fresh {
@@ -160,6 +160,9 @@ func initialise(dir string, settings *initSettings, name string, stdout, stderr 
 		}
 	}()
 	if err := datadir.WriteFile(filepath.Join(dir, configFile), settings.yaml(filepath.Join(dir, dataFolder))); err != nil {
+		return err
+	}
+	if err := os.Mkdir(filepath.Join(dir, pluginFolder), 0o700); err != nil {
 		return err
 	}
 	if settings.join != "" {
@@ -173,6 +176,7 @@ func initialise(dir string, settings *initSettings, name string, stdout, stderr 
 	}
 	_, _ = fmt.Fprintf(stdout, `created %[1]s, with
   %[2]s: the configuration
+  plugins: the plugin directory
   %[3]s: the host's state; its ca directory contains the CA key, so keep it private
   %[4]s/%[5]s: the identity %[6]s, valid until %[10]s
 

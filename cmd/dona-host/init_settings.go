@@ -95,7 +95,7 @@ http:
 			text = fmt.Appendf(text, "%s: %s\n", setting.Key, scalar(v))
 		}
 	}
-	return text
+	return fmt.Appendf(text, "\n# Install plugins here with dona plugin install.\nplugins.dir: %s\n", scalar(filepath.Join(filepath.Dir(dataDir), pluginFolder)))
 }
 
 // copyKeys copies the keys of the cluster to join, and reports all that are missing.
@@ -134,3 +134,5 @@ func (s *initSettings) copyKeys(dataDir string) error {
 	}
 	return nil
 }
+
+const pluginFolder = "plugins"

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Options configure a Node.
@@ -25,6 +26,9 @@ type Options struct {
 	Replicas    int          // store.redis.replicas
 	Alarms      *alarm.Set   // optional
 	Logger      hclog.Logger // optional
+
+	// Plugins lists what is installed, for the membership record. Optional; must not block.
+	Plugins func() *statev1.HostPlugins
 }
 
 // A Node is this host's part in the cluster. A host with an embedded store is a

@@ -52,6 +52,10 @@ func (n *Node) RunMembership(ctx context.Context, addr string, authorities func(
 // heartbeat writes this host's record, and removes those of hosts that went long
 // ago.
 func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string) error {
+	var installed *statev1.HostPlugins
+	if n.o.Plugins != nil {
+		installed = n.o.Plugins()
+	}
 	var twin *statev1.HostRecord
 	var joined int64
 	var replicas statev1.Replicas
@@ -74,7 +78,7 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		}
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
-			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities,
+			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed,
 		}); err != nil {
 			return err
 		}
