@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/atomicfile"
 )
 
 // lockName is the file that the host which runs has locked.
@@ -77,16 +78,7 @@ func groupVolume(dir string, entry fs.FileInfo) bool {
 // WriteFile replaces a file of the host's own, which only its owner may read, as one
 // step.
 func WriteFile(name string, data []byte) error {
-	tmp, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*") // 0600
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(tmp.Name()) }()
-	_, err = tmp.Write(data)
-	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(tmp.Name(), name)
+	return atomicfile.Write(name, data)
 }
 
 // Lock takes dir for this process, or refuses it when another has it for longer

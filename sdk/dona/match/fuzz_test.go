@@ -112,7 +112,7 @@ func FuzzNumber(f *testing.F) {
 }
 
 // From semver.org, with the v that is allowed here.
-var semver = regexp.MustCompile(`^v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
+var semverPattern = regexp.MustCompile(`^v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
 
 // precedence is section 11 of semver.org 2.0.0, word for word and with no thought for
 // speed.
@@ -154,7 +154,7 @@ func FuzzSemver(f *testing.F) {
 		if len(value) > MaxValueLen {
 			return
 		}
-		v, a := semver.FindStringSubmatch(value), semver.FindStringSubmatch(text)
+		v, a := semverPattern.FindStringSubmatch(value), semverPattern.FindStringSubmatch(text)
 		less, err := one(t, donav1.TargetingRule_OPERATOR_SEMVER_LT, value)
 		if (err == nil) != (v != nil) {
 			t.Fatalf("%q: %v; want it to be a version: %v", value, err, v != nil)

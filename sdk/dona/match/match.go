@@ -25,6 +25,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/semver"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -60,7 +61,7 @@ type Matcher struct {
 	operator donav1.TargetingRule_Operator
 	texts    []string
 	numbers  []number
-	versions []version
+	versions []semver.Version
 	prefixes []netip.Prefix
 	patterns []*regexp.Regexp
 }
@@ -168,7 +169,7 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 		}
 		m.numbers = append(m.numbers, n)
 	case donav1.TargetingRule_OPERATOR_SEMVER_LT, donav1.TargetingRule_OPERATOR_SEMVER_GE:
-		n, ok := parseVersion(v)
+		n, ok := semver.Parse(v)
 		if !ok {
 			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three numbers and no leading zeros", quote(v), name(m.operator))
 		}
@@ -227,13 +228,13 @@ func (m *Matcher) Text(s string) Verdict {
 			}
 		}
 	case donav1.TargetingRule_OPERATOR_SEMVER_LT, donav1.TargetingRule_OPERATOR_SEMVER_GE:
-		v, ok := parseVersion(s)
+		v, ok := semver.Parse(s)
 		if !ok {
 			return WrongType
 		}
 		less := m.operator == donav1.TargetingRule_OPERATOR_SEMVER_LT
 		for i := range m.versions {
-			if (v.compare(&m.versions[i]) < 0) == less {
+			if (v.Compare(&m.versions[i]) < 0) == less {
 				return Matched
 			}
 		}

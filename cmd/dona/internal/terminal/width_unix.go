@@ -5,14 +5,11 @@ package terminal
 import (
 	"os"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // width asks the terminal; false = f is none.
 func width(f *os.File) (int, bool) {
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	if err != nil {
-		return 0, false
-	}
-	return int(size.Col), true
+	columns, _, err := term.GetSize(int(f.Fd()))
+	return max(columns, 0), err == nil
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"golang.org/x/sys/windows"
+	"golang.org/x/term"
 )
 
 // width asks the console and lets it read escape sequences; false = f is none,
@@ -17,9 +18,6 @@ func width(f *os.File) (int, bool) {
 	if windows.SetConsoleMode(handle, mode|windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING) != nil {
 		return 0, false
 	}
-	var info windows.ConsoleScreenBufferInfo
-	if windows.GetConsoleScreenBufferInfo(handle, &info) != nil {
-		return 0, true
-	}
-	return int(info.Size.X), true
+	columns, _, _ := term.GetSize(int(handle)) // 0 if unknown
+	return columns, true
 }

@@ -27,6 +27,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/atomicfile"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
@@ -191,21 +192,6 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 
 // replace writes a file atomically.
 func (d *Dir) replace(name string, b []byte) error {
-	// CreateTemp makes the file 0600; a service name has no dot, so no clash.
-	f, err := os.CreateTemp(d.Path, "."+name+".*")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), filepath.Join(d.Path, name))
-	}
-	if err != nil {
-		os.Remove(f.Name())
-		return err
-	}
-	return nil
+	// A service name has no dot, so it cannot clash with a temporary file.
+	return atomicfile.WriteUnsynced(filepath.Join(d.Path, name), b)
 }

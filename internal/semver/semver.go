@@ -1,19 +1,21 @@
-package match
+// Package semver parses and orders semantic versions, for targeting rules and plugins.
+// Clients in other languages must match its behaviour.
+package semver
 
 import (
 	"cmp"
 	"strings"
 )
 
-// version is a semantic version (semver.org, 2.0.0). Its numbers have any size. Build
+// Version is a semantic version (semver.org, 2.0.0). Its numbers have any size. Build
 // metadata is checked and left out: it has no precedence.
-type version struct {
+type Version struct {
 	core [3]string // major, minor, patch
 	pre  string    // pre-release; empty = a release
 }
 
-// parseVersion reads a version. One v before it is allowed: tags have it.
-func parseVersion(s string) (v version, ok bool) {
+// Parse reads a version. One v before it is allowed: tags have it.
+func Parse(s string) (v Version, ok bool) {
 	s = strings.TrimPrefix(s, "v")
 	if at := strings.IndexByte(s, '+'); at >= 0 {
 		if !identifiers(s[at+1:], true) {
@@ -56,10 +58,22 @@ func identifiers(s string, build bool) bool {
 	return true
 }
 
-func numeric(s string) bool { return s != "" && digits(s) == len(s) }
+func numeric(s string) bool {
+	for i := range len(s) {
+		if s[i] < '0' || s[i] > '9' {
+			return false
+		}
+	}
+	return s != ""
+}
 
-// compare is precedence (section 11): below 0 when v comes first.
-func (v *version) compare(o *version) int {
+// compareDigits compares two numbers without leading zeros.
+func compareDigits(a, b string) int {
+	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
+}
+
+// Compare is precedence (section 11): below 0 when v comes first.
+func (v *Version) Compare(o *Version) int {
 	for i := range v.core {
 		if c := compareDigits(v.core[i], o.core[i]); c != 0 {
 			return c
