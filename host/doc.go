@@ -44,6 +44,7 @@
 //     poolconfig, proxylist, secret, source and supply (what is configured, and what
 //     that names), rest (extractions over HTTP)
 //   - internal/cluster, internal/alarm: membership and job leases; keyed alarms
+//   - internal/access, internal/purge: API tokens and role mapping; deletion by index
 //   - fsck: what a store holds, checked whole
 //   - telemetry: calls and metrics by OTLP
 //   - identity: who is who in the trust domain; issues certificates

@@ -56,6 +56,7 @@ var needed = map[string]string{
 	"release create":    "--artifact 1 --variant v2",
 	"deploy start":      "--release 1 --strategy recreate",
 	"share set":         "--consumer *",
+	"token create":      "--role viewer",
 	"store adopt":       "--reason why",
 	"store restore":     "--data-dir d",
 	"svid token create": "--service checkout",

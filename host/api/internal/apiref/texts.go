@@ -10,13 +10,13 @@ import (
 const introduction = `
 # Control-plane API
 
-This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`HostAdmin`" + ` and ` + "`Identity`" + `,
+This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`HostAdmin`, `Access`" + ` and ` + "`Identity`" + `,
 defined in [proto/dona/v1](../proto/dona/v1). The ` + "`dona pool`" + ` commands, gateways and checkers
-use the [egress API](api-egress.md).
+use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON](access.md#http-api).
 
 ## For all calls
 
-**Authorization.** The caller's SPIFFE ID determines its [role](security.md#roles). Each service's
+**Authorization.** The caller's SPIFFE ID or [API token](access.md) determines its [role](security.md#roles). Each service's
 table lists the roles allowed to call an RPC and the request field that must match the caller's
 identity. Rate limits apply per identity. With ` + "`--dev`" + `, every caller is ` + "`local:dev`" + ` and has all roles.
 
@@ -30,7 +30,7 @@ message may be detected earlier.
 
 | Code | Cause |
 |---|---|
-| UNAUTHENTICATED | The caller has no identity. |
+| UNAUTHENTICATED | The credential is missing, expired or revoked. |
 | PERMISSION_DENIED | The caller's role may not use this RPC. The error does not reveal whether the resource exists. |
 | UNAVAILABLE | The host is starting and waiting for its store. |
 | RESOURCE_EXHAUSTED | The rate limit or message size limit was exceeded. |
@@ -50,7 +50,7 @@ transaction before the response. If that takes over 2 s, the call returns UNAVAI
 takes effect immediately and reaches disk with the next flush. For Redis, see
 [durability guarantees](operations.md#durability-guarantees).
 
-**Unknown fields** are ignored, and are neither stored nor forwarded. Unknown enum values are
+**Unknown fields** are rejected in JSON. In protobuf they are ignored, and neither stored nor forwarded. Unknown enum values are
 rejected where they would affect the result.
 `
 
