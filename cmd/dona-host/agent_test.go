@@ -105,7 +105,7 @@ func TestAgent(t *testing.T) {
 			seen[serial()] = true
 			if time.Since(renewed) > ttl/3 {
 				renewed = time.Now()
-				run("svid", "renew") // the operator's own, which does not live longer
+				run("svid", "renew") // the operator's own, to get the new bundle
 			}
 			if err := call(); err != nil {
 				t.Fatalf("call %d: %v", calls, err)
