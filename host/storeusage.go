@@ -29,7 +29,7 @@ func spaceAlarms(u store.Usage) []string {
 	size := fmt.Sprintf("%.1f of %.1f MiB", float64(u.Used)/(1<<20), float64(u.Capacity)/(1<<20))
 	switch u.Space {
 	case store.SpaceLow:
-		return []string{"the store is low on space (" + size + "): report details are dropped; add disk space or raise Redis maxmemory"}
+		return []string{"the store (" + size + ") or its volume is low on space: report details are dropped; add disk space or raise Redis maxmemory"}
 	case store.SpaceFull:
 		return []string{"the store is full (" + size + "): changes other than rollbacks, kill switches and leases are rejected; add disk space or raise Redis maxmemory"}
 	}

@@ -99,6 +99,10 @@ func (e *Engine) runOnce(b *batch, calls []*call) (fits int) {
 		if i > 0 && e.full(b.below.count, b.below.size) {
 			return i
 		}
+		// Reports can be large, and one that does not fit has run for nothing.
+		if c.priority == Bulk && e.full(2*b.below.count, 2*b.below.size) {
+			return i
+		}
 		if c.finished {
 			continue
 		}

@@ -26,10 +26,13 @@ func (e *Engine) schedule(calls []*call) (n int) {
 		}
 		return cmp.Compare(a.arrival, b.arrival)
 	})
-	bulk := 0
+	bulk, limit := 0, maxBulkBatch
+	if !fair && len(calls) > 0 && calls[0].priority == Critical {
+		limit = 0 // a Critical update does not wait for reports to run and sync
+	}
 	for i, c := range calls {
 		if c.priority == Bulk {
-			if bulk++; bulk > maxBulkBatch {
+			if bulk++; bulk > limit {
 				return i
 			}
 		}

@@ -253,6 +253,11 @@ func TestReserveOnAFullVolume(t *testing.T) {
 	}
 	s = reopen(t, dir)
 	trimLines(t, store.Prioritized(s, store.Critical), lines)
+	noError(t, appendLines(t, s, 100))
+	if err := appendLines(t, store.Prioritized(s, store.Bulk), 100); !errors.Is(err, store.ErrFull) {
+		t.Errorf("a report that could never be archived: %v", err)
+	}
+	noError(t, unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=16m"))
 	noError(t, appendLines(t, store.Prioritized(s, store.Bulk), 100))
-	wantLines(t, s, 300)
+	wantLines(t, s, 400)
 }

@@ -113,6 +113,10 @@ func (s *space) measure() (u store.Usage) {
 		u.Space = store.SpaceFull
 	case headroom < max(reserve, min(u.Capacity/5, 1<<30)):
 		u.Space = store.SpaceLow
+	case free < reserve/2+min(u.Used/5, 1<<30):
+		// Free pages are of no use to the archive. If reports filled them now, there would
+		// be no room for the segments that free them again.
+		u.Space = store.SpaceLow
 	}
 	return u
 }

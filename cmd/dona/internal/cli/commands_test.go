@@ -71,7 +71,7 @@ var needed = map[string]string{
 
 // withoutHost are the commands that ask no host, and how they end here.
 var withoutHost = map[string]int{
-	"bucket": ExitOK, "version": ExitOK, "completion": ExitOK, "store restore": ExitUsage, "demo": ExitConfig, "svid renew": ExitUsage,
+	"bucket": ExitOK, "version": ExitOK, "completion": ExitOK, "store restore": ExitUsage, "store compact": ExitUsage, "demo": ExitConfig, "svid renew": ExitUsage,
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
 	"plugin new": ExitUsage, "plugin test": ExitUsage,
