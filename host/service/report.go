@@ -109,7 +109,7 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 		one.durability = store.Hard
 	}
 	for _, items := range one.items {
-		one.size += int(items.total)
+		one.size += r.cost(items)
 		one.urgent = one.urgent || r.measured(items.service)
 	}
 	queued, err := r.admit(one)
@@ -131,8 +131,24 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped}, one.result.applied, nil
 }
 
-// reportOverhead is the cost of an empty report, in items.
-const reportOverhead = 16
+// The costs of an empty report and of an audit entry, in items.
+const (
+	reportOverhead = 16
+	entryCost      = 32
+)
+
+// cost estimates the store work for items. Until a service's policy has been read, it
+// assumes an entry for every group of decisions.
+func (r *Reports) cost(items *serviceItems) int {
+	_, summarized := r.summarized.Load(items.service)
+	cost := int(items.total)
+	for d := range items.decisions {
+		if d.violation || !summarized {
+			cost += entryCost
+		}
+	}
+	return cost
+}
 
 // report is a batch on its way to the store.
 type report struct {

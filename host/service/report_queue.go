@@ -29,12 +29,14 @@ const (
 
 // reportQueue is the scheduling state of Reports.
 type reportQueue struct {
-	measuring sync.Map // set of services with a running rollout
+	measuring  sync.Map // set of services with a running rollout
+	summarized sync.Map // set of services without per-batch entries
 
 	mu            sync.Mutex
 	running       bool
 	reporters     map[string]bool // since windowStart
 	windowStart   time.Time
+	hintsSince    time.Time // of the two sets
 	busyUntil     time.Time
 	waitingItems  int
 	queue         []*report
@@ -68,24 +70,30 @@ func errOverloaded() error {
 func (q *reportQueue) admit(r *report) (queued bool, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	scale := 1
-	if r.urgent {
-		scale = 2
-	}
-	if q.waitingItems > scale*maxWaitingItems || q.bufferedItems > scale*maxBufferedStats {
-		return false, errOverloaded()
-	}
-	q.waitingItems += r.size
 	now := time.Now()
 	if now.Sub(q.windowStart) > busyWindow {
 		q.windowStart = now
 		clear(q.reporters)
+	}
+	if now.Sub(q.hintsSince) > time.Hour { // forget deleted services
+		q.hintsSince = now
+		q.measuring.Clear()
+		q.summarized.Clear()
 	}
 	if len(q.reporters) < busyReporters {
 		q.reporters[r.id] = true
 	} else {
 		q.busyUntil = now.Add(busyFor)
 	}
+	scale := 1
+	if r.urgent {
+		scale = 2
+	}
+	// Counting the report twice leaves room for smaller ones.
+	if q.waitingItems+2*r.size > scale*maxWaitingItems || q.bufferedItems > scale*maxBufferedStats {
+		return false, errOverloaded()
+	}
+	q.waitingItems += r.size
 	if !q.running || now.After(q.busyUntil) {
 		return false, nil
 	}

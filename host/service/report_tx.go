@@ -202,6 +202,11 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 			return false, err
 		}
 		s.loaded, s.perBatch = true, policy.GetAuditPerBatch() && !t.storeFull
+		if s.perBatch {
+			t.summarized.Delete(items.service)
+		} else if !t.storeFull {
+			t.summarized.LoadOrStore(items.service, nil)
+		}
 	}
 	if s.pending == nil {
 		return false, nil
