@@ -2,9 +2,7 @@ package host
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"time"
 
@@ -12,11 +10,10 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/store"
@@ -51,7 +48,7 @@ func (h *Host) archivePeers(ctx context.Context) (peers []audit.Peer, err error)
 	}
 	for _, other := range hosts {
 		peers = append(peers, audit.Peer{ID: other.Id, Address: other.Grpc, Read: func(ctx context.Context, chain, name string) ([]byte, error) {
-			return h.readPeerFile(ctx, other.Grpc, &donav1.ReadAuditFileRequest{Chain: chain, Name: name})
+			return h.readPeerFile(ctx, other.Grpc, chain, name)
 		}})
 	}
 	return peers, nil
@@ -59,7 +56,7 @@ func (h *Host) archivePeers(ctx context.Context) (peers []audit.Peer, err error)
 
 // readPeerFile accepts any server of the trust domain, because the caller verifies the
 // file against the hash in the store.
-func (h *Host) readPeerFile(ctx context.Context, address string, req *donav1.ReadAuditFileRequest) (data []byte, err error) {
+func (h *Host) readPeerFile(ctx context.Context, address, chain, name string) ([]byte, error) {
 	transport := insecure.NewCredentials()
 	if h.secured() {
 		transport = credentials.NewTLS(tlsconfig.MTLSClientConfig(h.identity, h.identity, tlsconfig.AuthorizeMemberOf(h.domain)))
@@ -71,20 +68,7 @@ func (h *Host) readPeerFile(ctx context.Context, address string, req *donav1.Rea
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, peerReadTimeout)
 	defer cancel()
-	for len(data) <= audit.MaxFileBytes {
-		req.Offset = uint32(len(data))
-		reply, err := donav1.NewHostAdminClient(conn).ReadAuditFile(ctx, req)
-		if status.Code(err) == codes.NotFound {
-			return nil, fs.ErrNotExist
-		}
-		if err != nil {
-			return nil, errors.New(status.Convert(err).Message())
-		}
-		if data = append(data, reply.Data...); !reply.More {
-			return data, nil
-		}
-	}
-	return nil, fmt.Errorf("the file exceeds %d bytes", audit.MaxFileBytes)
+	return api.FetchAuditFile(ctx, donav1.NewHostAdminClient(conn), chain, name)
 }
 
 // advertisedAddress is where other hosts reach this one.

@@ -2,10 +2,16 @@ package api
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -38,4 +44,22 @@ func (s *HostAdmin) ReadAuditFile(_ context.Context, req *donav1.ReadAuditFileRe
 		return nil, err
 	}
 	return &donav1.ReadAuditFileReply{Data: data, More: more}, nil
+}
+
+// FetchAuditFile reads a whole file through another host's ReadAuditFile. A missing file
+// is fs.ErrNotExist.
+func FetchAuditFile(ctx context.Context, peer donav1.HostAdminClient, chain, name string) (data []byte, err error) {
+	for len(data) <= audit.MaxFileBytes {
+		reply, err := peer.ReadAuditFile(ctx, &donav1.ReadAuditFileRequest{Chain: chain, Name: name, Offset: uint32(len(data))})
+		if status.Code(err) == codes.NotFound {
+			return nil, fs.ErrNotExist
+		}
+		if err != nil {
+			return nil, errors.New(status.Convert(err).Message())
+		}
+		if data = append(data, reply.Data...); !reply.More {
+			return data, nil
+		}
+	}
+	return nil, fmt.Errorf("the file exceeds %d bytes", audit.MaxFileBytes)
 }
