@@ -64,6 +64,7 @@ var needed = map[string]string{
 	"svid agent":        "--token t --socket private/agent.sock --bootstrap 127.0.0.1:1 --timeout 3s",
 	"demo":              "--dona-host nowhere",
 	"attest fetch":      "--out d",
+	"attest prune":      "--older-than 1h",
 	"plugin new":        "--module-dir nowhere",
 	"pool extract":      "--upstream acme",
 	"pool routing set":  "--enabled",
