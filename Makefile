@@ -102,9 +102,9 @@ fuzz-short: ## run each fuzz target for 20 seconds
 	  done; done
 
 .PHONY: bench
-bench: ## run the benchmarks and update docs/performance.md; JOB=NAME runs one
-	@.ci/install redis-server redis-sentinel nginx wrk
-	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/performance.md
+bench: ## run the benchmarks and update docs/performance.md; JOB=NAME runs one, with options in ARGS
+	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,redis-sentinel nginx wrk)
+	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/performance.md $(ARGS)
 
 .PHONY: bench-gateway
 bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
