@@ -1,12 +1,14 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -121,13 +123,14 @@ func (b *Broker) Claim(ctx context.Context, c Claim) (tasks []Task, next time.Du
 type claiming struct {
 	*Broker
 	Claim
-	own   *statev1.Checker
-	tx    store.Tx
-	now   int64
-	live  map[string]*statev1.Checker // without the one that claims
-	tasks []Task
-	took  []group        // scopes whose schedule changed
-	room  map[string]int // under caps, by plane/cap
+	own      *statev1.Checker
+	tx       store.Tx
+	now      int64
+	live     map[string]*statev1.Checker // without the one that claims
+	tasks    []Task
+	fetching int            // tasks that the next run will take, once their records are fetched
+	took     []group        // scopes whose schedule changed
+	room     map[string]int // under caps, by plane/cap
 }
 
 // offer is what a claim knows of a scope.
@@ -144,12 +147,10 @@ type offer struct {
 
 func (b *Broker) claim(tx store.Tx, c Claim) (tasks []Task, next time.Duration, err error) {
 	now := tx.Now().UnixMilli()
+	due, dueErr := tx.Scan(scopeIndex, 0, uint64(now), 0)
+	_, laterErr := tx.Scan(scopeIndex, uint64(now)+1, store.MaxScore, claimTogether) // prefetch
 	own, live, err := b.present(tx, &c, now)
-	if err != nil {
-		return nil, 0, err
-	}
-	due, err := tx.Scan(scopeIndex, 0, uint64(now), 0)
-	if err != nil {
+	if err := cmp.Or(err, dueErr, laterErr); err != nil {
 		return nil, 0, err
 	}
 	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}}
@@ -183,6 +184,9 @@ func (b *Broker) claim(tx store.Tx, c Claim) (tasks []Task, next time.Duration, 
 // scope takes the due tasks of a scope that the checker may have. Those that it may
 // not stay in front, so that it looks past them.
 func (c *claiming) scope(member string) error {
+	if len(c.tasks)+c.fetching >= c.Most {
+		return nil
+	}
 	o, err := c.offer(member)
 	if o == nil || err != nil {
 		return err
@@ -194,17 +198,23 @@ func (c *claiming) scope(member string) error {
 		}
 	}()
 	for passed := 0; passed < claimScan; {
-		want := min(o.free, c.Most-len(c.tasks), c.under(o))
+		want := min(o.free, c.Most-len(c.tasks)-c.fetching, c.under(o))
 		if want <= 0 {
 			return nil
 		}
-		entries, err := c.tx.Scan(o.due(), 0, uint64(c.now), passed+want)
+		entries, err := firstTasks(c.tx, o.group, passed+want)
 		if err != nil {
 			return err
 		}
+		entries = entries[:sort.Search(len(entries), func(i int) bool { return entries[i].Score > uint64(c.now) })]
 		changed = changed || len(entries) == 0 // the scope's place is a hint too
 		entries = entries[min(passed, len(entries)):]
-		if err := store.Fetch(c.tx, entries, func(id string) string { return place{o.group.plane, o.scope, id}.key() }); err != nil {
+		var keys []string
+		for _, e := range entries {
+			keys = c.appendTaskKeys(keys, place{o.group.plane, o.scope, e.Member})
+		}
+		if _, err := c.tx.GetMany(keys...); err != nil {
+			c.fetching += len(entries)
 			return err
 		}
 		if err := each(entries, func(e store.Entry) error {
@@ -270,15 +280,10 @@ func (c *claiming) cap(o *offer) error {
 	if _, known := c.room[of.member()]; known {
 		return nil
 	}
-	if _, err := counted(c.tx, of.key()); err != nil {
-		return err
-	}
-	past, err := c.tx.Scan(of.leased(), 0, uint64(c.now), 0)
-	if err != nil {
-		return err
-	}
-	leased, err := c.tx.Scan(of.leased(), uint64(c.now)+1, store.MaxScore, o.Scope.Most)
-	if err != nil {
+	_, err := counted(c.tx, of.key())
+	past, pastErr := c.tx.Scan(of.leased(), 0, uint64(c.now), 0)
+	leased, leasedErr := c.tx.Scan(of.leased(), uint64(c.now)+1, store.MaxScore, o.Scope.Most)
+	if err := cmp.Or(err, pastErr, leasedErr); err != nil {
 		return err
 	}
 	for _, e := range past {

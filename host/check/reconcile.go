@@ -131,6 +131,17 @@ func (b *Broker) applyDiff(ctx context.Context, g group, d scopeDiff, all bool) 
 }
 
 func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []Target, removed []string, all bool) error {
+	var keys []string
+	for _, t := range changed {
+		keys = append(keys, place{g.plane, g.scope, t.ID}.key())
+	}
+	for _, id := range removed {
+		keys = append(keys, place{g.plane, g.scope, id}.key())
+	}
+	_, scanErr := firstTasks(tx, g, len(keys))
+	if _, err := tx.GetMany(keys...); err != nil || scanErr != nil {
+		return cmp.Or(err, scanErr)
+	}
 	update := func(t Target) error {
 		old, err := loadCheck(tx, place{g.plane, g.scope, t.ID})
 		if err != nil {

@@ -77,6 +77,9 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 		if err := may(tx); err != nil {
 			return err
 		}
+		if err := b.prefetchReports(tx, reports); err != nil {
+			return err
+		}
 		var touched []group
 		margins := brakeMargins{}
 		if err := each(reports, func(r Report) error {

@@ -191,6 +191,12 @@ func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err e
 	return all, nil
 }
 
+// TaskKeys lists the records that Prepare and Observe read for a task, for prefetching.
+func (p *Pool) TaskKeys(task string) []string {
+	proxy, _, _ := strings.Cut(task, ":")
+	return []string{proxyKey(proxy), healthKey(proxy)}
+}
+
 // Prepare adds to a task what it takes to check its proxy, and the credential that is
 // good at this moment.
 func (p *Pool) Prepare(tx store.ReadTx, t *check.Task) (check.Ready, error) {

@@ -84,7 +84,7 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	if compile, again := p.decide(stored, want, h); !compile {
 		return again, nil
 	}
-	claim, err := p.claim(ctx, scope, stored.planning)
+	claim, err := p.claim(ctx, scope, stored.planning, claimTTL+time.Duration(h.candidates)*candidateDelay)
 	if err != nil {
 		return 0, err
 	}
@@ -159,7 +159,7 @@ func (p *planner) decide(r records, want digests, h *history) (compile bool, aga
 }
 
 // claim reserves the compilation, provided that the Planning record is still as read.
-func (p *planner) claim(ctx context.Context, scope string, read *statev1.Planning) (claim *statev1.Planning, err error) {
+func (p *planner) claim(ctx context.Context, scope string, read *statev1.Planning, ttl time.Duration) (claim *statev1.Planning, err error) {
 	_, key := p.Source.Keys(scope)
 	err = p.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		r, err := p.load(tx, scope)
@@ -169,7 +169,7 @@ func (p *planner) claim(ctx context.Context, scope string, read *statev1.Plannin
 		if claim = r.planning; !proto.Equal(claim, read) {
 			return ErrStale
 		}
-		claim.Host, claim.Process, claim.UntilMs = p.Host, p.process, r.nowMs+claimTTL.Milliseconds()
+		claim.Host, claim.Process, claim.UntilMs = p.Host, p.process, r.nowMs+ttl.Milliseconds()
 		return store.Save(tx, key, claim)
 	})
 	return claim, err
