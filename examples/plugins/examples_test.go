@@ -87,3 +87,34 @@ func TestNodeExample(t *testing.T) {
 	t.Parallel()
 	plugintest.Run(t, plugintest.Command(filepath.Join(nodeProbe, "main.js")).With(plugintest.Config(`{"path":"/health"}`)).With(calls...))
 }
+
+func TestPythonExample(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	if _, err := exec.LookPath("protoc"); err != nil {
+		t.Skip("missing tool: protoc")
+	}
+	var python string
+	for _, name := range []string{"python3", "/usr/bin/python3"} {
+		if out, err := exec.Command(name, "-c", "import sys, grpc, google.protobuf, cryptography; print(sys.executable, end='')").Output(); err == nil {
+			python = string(out)
+		}
+	}
+	if python == "" {
+		t.Skip("missing tool: python3-grpcio")
+	}
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("python-errors")); err != nil {
+		t.Fatal(err)
+	}
+	generate := exec.Command("protoc", "-I.", "--python_out="+dir,
+		"plugin/v1/analysis.proto", "plugin/v1/lifecycle.proto", "dona/v1/control.proto", "dona/v1/plan.proto")
+	generate.Dir = "../../proto"
+	if out, err := generate.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	plugintest.Run(t, plugintest.Command(filepath.Join(dir, "python-errors")).With(
+		plugintest.Env("PATH", filepath.Dir(python)), plugintest.Config(`{"min_requests":5}`)).With(calls...))
+}
