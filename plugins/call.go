@@ -63,7 +63,7 @@ func (h *Host) CallWithin(ctx context.Context, within time.Duration, id ID, in I
 	who := Identity{Name: id.Name, Version: g.description.version, Digest: g.file.Digest, Generation: g.number}
 	most := s.deadline(within)
 	fair := min(most, fairTime)
-	if within > 0 {
+	if within > 0 && within <= kindDeadline(id.Kind) {
 		most, fair = min(most, within), within
 	}
 	cctx, cancel := context.WithTimeout(ctx, most)

@@ -107,8 +107,8 @@ type Limits struct {
 }
 
 // Deadlines of the kinds. That of a probe is the most one may have: each call
-// brings its own, the timeout of its check and a second for the answer. An analysis
-// whose query has a longer timeout gets that, up to CheckDeadline.
+// brings its own, the timeout of its check and a second for the answer. CallWithin
+// can extend the others up to CheckDeadline.
 const (
 	CompileDeadline  = 250 * time.Millisecond
 	EvaluateDeadline = 5 * time.Second

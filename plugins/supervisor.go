@@ -117,9 +117,7 @@ func (s *supervisor) poke() {
 
 func (s *supervisor) deadline(requested time.Duration) time.Duration {
 	d := max(kindDeadline(s.id.Kind), s.host.options.Limits.minDeadline)
-	if s.id.Kind == KindAnalysis {
-		d = max(d, min(requested, CheckDeadline))
-	}
+	d = max(d, min(requested, CheckDeadline))
 	if c := s.config().Deadline; c > 0 {
 		d = min(d, c)
 	}

@@ -85,7 +85,7 @@ func (f *Facade) CompileWith(ctx context.Context, plugin string, config *structp
 		Candidates: req.GetCandidates(), Previous: req.GetPrevious(),
 	}
 	var reply *pluginv1.CompileReply
-	_, err := f.caller.Call(ctx, id, in, "Compile", func(ctx context.Context, conn grpc.ClientConnInterface) error {
+	_, err := f.call(ctx, len(req.GetCandidates()), id, in, "Compile", func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		reply = new(pluginv1.CompileReply)
 		return conn.Invoke(ctx, pluginv1.Strategy_Compile_FullMethodName, send, reply, grpc.StaticMethod(), grpc.MaxCallRecvMsgSize(maxReply(send)))
 	})
@@ -109,4 +109,14 @@ func maxReply(req *pluginv1.CompileRequest) int {
 // *plugins.ConfigError, and plugins.ErrAway when the plugin was never seen.
 func (f *Facade) Validate(ctx context.Context, plugin string, config *structpb.Struct) error {
 	return f.caller.Validate(ctx, plugins.ID{Kind: plugins.KindStrategy, Name: plugin}, config)
+}
+
+// perCandidate extends the deadline of a compilation, whose cost grows with its input.
+const perCandidate = 30 * time.Microsecond
+
+func (f *Facade) call(ctx context.Context, candidates int, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (plugins.Identity, error) {
+	if host, ok := f.caller.(*plugins.Host); ok && candidates > 0 {
+		return host.CallWithin(ctx, plugins.CompileDeadline+time.Duration(candidates)*perCandidate, id, in, method, do)
+	}
+	return f.caller.Call(ctx, id, in, method, do)
 }
