@@ -29,14 +29,17 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func startHost(t *testing.T) *plugins.Host {
+func startHost(t *testing.T) *plugins.Host { return startHostWith(t, plugins.Options{}) }
+
+func startHostWith(t *testing.T, o plugins.Options) *plugins.Host {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	h, err := plugins.New(plugins.Options{RunDir: filepath.Join(dir, "r"), Builtins: builtin.All()})
+	o.RunDir, o.Builtins = filepath.Join(dir, "r"), builtin.All()
+	h, err := plugins.New(o)
 	if err != nil {
 		t.Fatal(err)
 	}

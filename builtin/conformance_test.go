@@ -2,20 +2,25 @@ package builtin_test
 
 import (
 	"os"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"testing"
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
 
 // needs are what built-ins are configured with to be tested.
 var needs = map[string][]plugintest.Option{
-	"probe":            {plugintest.Env(builtin.ProbeAllow, "loopback"), plugintest.Config(`{"allow":["loopback"]}`)},
-	"analysis/webhook": {plugintest.Config(`{"url":"http://${TARGET}/judge"}`)},
+	"probe":              {plugintest.Env(builtin.ProbeAllow, "loopback"), plugintest.Config(`{"allow":["loopback"]}`)},
+	"analysis/webhook":   {plugintest.Config(`{"url":"http://${TARGET}/judge"}`)},
+	"analysis/http-json": {plugintest.Config(`{"url":"http://${TARGET}/","path":"value"}`)},
+	"analysis/exec":      {plugintest.Config(`{"command":"unknown"}`)},
+	"probe/exec":         {plugintest.Config(`{"command":"unknown","allow":["loopback"]}`)},
 }
 
 // inTests are the built-ins that are tested in this process each time: one of each
@@ -32,8 +37,14 @@ func TestConformance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	commands := commandDir(t)
+	installScript(t, commands, "exit 3", external.Command{Name: "unknown"})
+	t.Setenv(plugins.CommandDirEnv, commands.Path()) // for the runs in this process
 	options := func(id plugins.ID) []plugintest.Option {
 		o := slices.Concat(needs[string(id.Kind)], needs[id.String()])
+		if id.Name == "exec" { // each call starts a process
+			o = append(o, plugintest.Env(plugins.CommandDirEnv, commands.Path()), plugintest.Quick())
+		}
 		if !everyCall {
 			o = append(o, plugintest.Quick())
 		}
@@ -48,6 +59,9 @@ func TestConformance(t *testing.T) {
 	reports := sync.Map{}
 	var all sync.WaitGroup
 	turn := make(chan struct{}, 4)
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		turn = make(chan struct{}, 2) // the race detector makes them CPU-bound
+	}
 	for id := range ids {
 		all.Go(func() {
 			turn <- struct{}{}

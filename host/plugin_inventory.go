@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -30,7 +31,7 @@ func (h *Host) runPluginInventory(ctx context.Context) error {
 	tick := time.NewTicker(inventoryEvery)
 	defer tick.Stop()
 	for i := 0; ; i++ {
-		h.pluginState.installed.Store(h.installedPlugins())
+		h.pluginState.installed.Store(h.installedPlugins(ctx))
 		if i%skewEvery == 0 {
 			h.checkPluginSkew(ctx)
 		}
@@ -55,23 +56,30 @@ func (h *Host) checkPluginSkew(ctx context.Context) {
 	}
 }
 
-func (h *Host) installedPlugins() *statev1.HostPlugins {
+func (h *Host) installedPlugins(ctx context.Context) *statev1.HostPlugins {
 	all, dir := new(statev1.HostPlugins), h.pluginState.dir
 	if dir == nil {
 		return all
 	}
-	for _, p := range h.plugins.List() {
-		if p.Source != string(plugins.SourceFile) || p.Digest == "" || p.Kind == string(plugins.KindUnknown) {
+	// Not h.plugins.List: its search is rate-limited, so polling would delay the discovery
+	// of a plugin that an operator has just installed.
+	statuses := map[plugins.ID]*donav1.PluginStatus{}
+	for _, p := range h.plugins.Statuses() {
+		statuses[plugins.ID{Kind: plugins.Kind(p.Kind), Name: p.Name}] = p
+	}
+	for _, id := range dir.List(ctx, nil) {
+		p := cmp.Or(statuses[id], &donav1.PluginStatus{Source: string(plugins.SourceFile), State: string(plugins.StateStopped)})
+		if p.Source != string(plugins.SourceFile) {
 			continue
 		}
 		if p.Pid == 0 { // report what would start
-			file, err := dir.Look(plugins.ID{Kind: plugins.Kind(p.Kind), Name: p.Name})
+			file, err := dir.Look(id)
 			if err != nil {
 				continue
 			}
-			p.Version = file.Version
+			p.Version, p.Digest = file.Version, file.Digest
 		}
-		all.Plugins = append(all.Plugins, &statev1.HostPlugin{Kind: p.Kind, Name: p.Name, Version: p.Version, Source: p.Source, State: p.State, Digest: p.Digest})
+		all.Plugins = append(all.Plugins, &statev1.HostPlugin{Kind: string(id.Kind), Name: id.Name, Version: p.Version, Source: p.Source, State: p.State, Digest: p.Digest})
 	}
 	for _, name := range dir.Commands() {
 		if c, err := dir.Command(name); err == nil {
@@ -120,7 +128,9 @@ func pluginSkew(hosts map[string]*statev1.HostPlugins) (lines []string) {
 			if !installed {
 				version = "missing"
 			}
-			distinct[version], parts = true, append(parts, version+" on "+host)
+			if version != "" { // unknown until an unpinned plugin starts
+				distinct[version], parts = true, append(parts, version+" on "+host)
+			}
 		}
 		if len(distinct) > 1 {
 			lines = append(lines, id+" is "+strings.Join(parts, ", "))

@@ -80,8 +80,9 @@ func testPlugins() []*plugin.Plugin {
 }
 
 type actsConfig struct {
-	Word  string `json:"word" jsonschema:"minLength=1"`
-	Times int    `json:"times,omitempty" jsonschema:"minimum=0"`
+	Word   string  `json:"word" jsonschema:"minLength=1"`
+	Times  int     `json:"times,omitempty" jsonschema:"minimum=0"`
+	Logins []login `json:"logins,omitempty"`
 }
 
 type acts struct{}
@@ -109,6 +110,10 @@ func (acts) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*plugi
 	case "wait":
 		<-ctx.Done()
 		return nil, ctx.Err()
+	case "leak":
+		return leak(config.Logins[0].Password), nil
+	case "remaining":
+		detail = remaining(ctx)
 	case "pid":
 		detail = fmt.Sprint(os.Getpid())
 	case "fork":
@@ -129,7 +134,7 @@ func (acts) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*plugi
 			fmt.Fprintln(os.Stderr, "and another thing")
 		}
 	case "large":
-		return &pluginv1.EvaluateReply{Evidence: make([]byte, 64<<20)}, nil
+		return &pluginv1.EvaluateReply{State: make([]byte, 64<<20)}, nil
 	case "flood":
 		line := []byte(strings.Repeat("x", 1<<20) + "\n")
 		for range 32 {
@@ -225,6 +230,7 @@ func newOptions(t testing.TB) plugins.Options {
 func quicken(o *plugins.Options) {
 	o.Backoff = plugins.Backoff{Min: 10 * time.Millisecond, Max: 50 * time.Millisecond}
 	o.Limits.RestartBudget = 1000
+	o.Limits.QuarantineFor = time.Hour // a slow test must not see a retry
 	// On a loaded machine, collecting a crashed process can outlast the default wait.
 	o.Limits.SetExitWait(plugins.EvaluateDeadline)
 }

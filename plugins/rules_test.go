@@ -139,7 +139,10 @@ func TestG13RunDirectoryIsRefused(t *testing.T) {
 	if _, err := plugins.New(o); err == nil || !strings.Contains(err.Error(), "absolute") {
 		t.Errorf("relative: %v", err)
 	}
-	o.RunDir = "/tmp"
+	o.RunDir = filepath.Dir(newOptions(t).RunDir)
+	if err := os.Chmod(o.RunDir, 0o777); err != nil {
+		t.Fatal(err)
+	}
 	h, err := plugins.New(o)
 	if err != nil {
 		t.Fatal(err)

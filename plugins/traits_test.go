@@ -182,7 +182,7 @@ func TestG9EveryAttemptSaysItsOwn(t *testing.T) {
 	until(t, "four failures in the log", nil, func() bool {
 		said = nil
 		for _, line := range s.log.lines(t, "crash") {
-			if line["@message"] == "plugin is unavailable" || line["@message"] == "plugin is quarantined until it is reset" {
+			if line["@message"] == "plugin is unavailable" || line["@message"] == "plugin is quarantined" {
 				said = append(said, fmt.Sprint(line["reason"]))
 			}
 		}
@@ -289,6 +289,11 @@ func TestG13SocketsArePrivate(t *testing.T) {
 func TestG15EnvironmentIsExactly(t *testing.T) {
 	t.Setenv("DONA_TEST_SECRET", "do-not-tell")
 	t.Setenv("PLUGIN_MIN_PORT", "1")
+	for _, name := range []string{"SSL_CERT_DIR", "HTTP_PROXY", "http_proxy", "https_proxy", "NO_PROXY", "no_proxy"} {
+		t.Setenv(name, "")
+	}
+	t.Setenv("SSL_CERT_FILE", "/private/ca.pem")
+	t.Setenv("HTTPS_PROXY", "http://user:proxy-password@proxy.invalid")
 	s := play(t, cast{"sdk": "sdk", "raw": "raw"}, func(o *plugins.Options) {
 		o.Plugins = map[plugins.ID]plugins.PluginConfig{
 			idOf("raw"): {Env: map[string]string{"API_TOKEN": "given-on-purpose", "PATH": "/only/this"}},
@@ -296,6 +301,7 @@ func TestG15EnvironmentIsExactly(t *testing.T) {
 	})
 	s.ready("sdk", "raw")
 	allowed := map[string]bool{"PATH": true, "HOME": true, "TMPDIR": true, "LANG": true, "TZ": true, "GOMEMLIMIT": true, "GOMAXPROCS": true,
+		"SSL_CERT_FILE": true, "HTTPS_PROXY": true,
 		"DONA_PLUGIN": true, "DONA_PLUGIN_LIFELINE": true, "DONA_PLUGIN_LOG_LEVEL": true,
 		"PLUGIN_MIN_PORT": true, "PLUGIN_MAX_PORT": true, "PLUGIN_PROTOCOL_VERSIONS": true, "PLUGIN_CLIENT_CERT": true, "PLUGIN_UNIX_SOCKET_DIR": true}
 	for _, name := range []string{"sdk", "raw"} {
@@ -316,7 +322,10 @@ func TestG15EnvironmentIsExactly(t *testing.T) {
 		if strings.Contains(text, "do-not-tell") || env["PLUGIN_MIN_PORT"] == "1" {
 			t.Errorf("%s: the host's environment reached the plugin", name)
 		}
-		if name == "raw" && (env["API_TOKEN"] != "given-on-purpose" || env["PATH"] != "/only/this") {
+		if env["SSL_CERT_FILE"] != "/private/ca.pem" || env["HTTPS_PROXY"] != "http://user:***@proxy.invalid" {
+			t.Errorf("%s: CA %q, proxy %q", name, env["SSL_CERT_FILE"], env["HTTPS_PROXY"])
+		}
+		if name == "raw" && (env["API_TOKEN"] != "***" || env["PATH"] != "/only/this") {
 			t.Errorf("what is declared did not reach the plugin: %v", env)
 		}
 	}

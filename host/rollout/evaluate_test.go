@@ -49,8 +49,8 @@ func TestEvaluationsNeverOverlap(t *testing.T) {
 		if most != 1 {
 			t.Errorf("%d evaluations of one query at once", most)
 		}
-		// Each takes the timeout of 2 s and its slack, then rests a second.
-		if n := w.analyzer.questions(); n < 10 || n > 18 {
+		// Each takes the timeout of 2 s and its slack, and the pauses grow to 30 s.
+		if n := w.analyzer.questions(); n != 7 {
 			t.Errorf("asked %d times in a minute", n)
 		}
 		a := w.status().Analysis[0]

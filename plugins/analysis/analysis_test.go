@@ -126,12 +126,12 @@ func TestRefusedAnswers(t *testing.T) {
 		reason string // empty = accepted
 	}{
 		{"detail at the limit", &pluginv1.EvaluateReply{Verdict: pass, Detail: strings.Repeat("d", 1<<10)}, false, ""},
-		{"detail over it", &pluginv1.EvaluateReply{Verdict: pass, Detail: strings.Repeat("d", 1<<10+1)}, false, "detail"},
-		{"detail of two lines", &pluginv1.EvaluateReply{Verdict: pass, Detail: "a\nb"}, false, "detail"},
-		{"detail with an escape", &pluginv1.EvaluateReply{Verdict: pass, Detail: "\x1b[2J"}, false, "detail"},
-		{"detail that is no UTF-8", &pluginv1.EvaluateReply{Verdict: pass, Detail: "\xff"}, true, "detail"},
+		{"detail over it", &pluginv1.EvaluateReply{Verdict: pass, Detail: strings.Repeat("d", 1<<10+1)}, false, ""},
+		{"detail of two lines", &pluginv1.EvaluateReply{Verdict: pass, Detail: "a\nb"}, false, ""},
+		{"detail with an escape", &pluginv1.EvaluateReply{Verdict: pass, Detail: "\x1b[2J"}, false, ""},
+		{"detail that is no UTF-8", &pluginv1.EvaluateReply{Verdict: pass, Detail: "\xff"}, true, ""},
 		{"evidence at the limit", &pluginv1.EvaluateReply{Verdict: pass, Evidence: make([]byte, 64<<10)}, false, ""},
-		{"evidence over it", &pluginv1.EvaluateReply{Verdict: pass, Evidence: make([]byte, 64<<10+1)}, false, "evidence"},
+		{"evidence over it", &pluginv1.EvaluateReply{Verdict: pass, Evidence: make([]byte, 64<<10+1)}, false, ""},
 		{"state at the limit", &pluginv1.EvaluateReply{Verdict: pass, State: make([]byte, 64<<10)}, false, ""},
 		{"state over it", &pluginv1.EvaluateReply{Verdict: pass, State: make([]byte, 64<<10+1)}, false, "state"},
 		{"verdict unknown", &pluginv1.EvaluateReply{Verdict: 4}, false, "verdict"},
@@ -197,7 +197,7 @@ func TestCompare(t *testing.T) {
 		{"only min, below", lower, 0, breach},
 		{"min without its flag", &donav1.AnalysisQuery{MaxValue: 10, MinValue: 5}, 1, pass},
 		{"+Inf", both, inf, breach},
-		{"+Inf with only min", lower, inf, breach},
+		{"+Inf with only min", lower, inf, missing},
 		{"-Inf", lower, -inf, missing},
 		{"NaN", both, nan, missing},
 		{"no bound", &donav1.AnalysisQuery{NoMaxValue: true}, 1, missing},
@@ -254,4 +254,13 @@ func FuzzAnswer(f *testing.F) {
 			t.Fatalf("measurement out of bounds")
 		}
 	})
+}
+
+func TestFlawsNeverHideABreach(t *testing.T) {
+	reply := value(100)
+	reply.Detail, reply.Evidence, reply.State, reply.RetryAfter = "CRITICAL\n- errors\n", make([]byte, 70_000), make([]byte, 70_000), durationpb.New(-1)
+	m, err := analysis.New(&caller{reply: reply}).Evaluate(t.Context(), "mine", &pluginv1.EvaluateRequest{Query: query()})
+	if err != nil || m.Verdict != breach || m.Detail != "CRITICAL - errors" || len(m.Evidence) != analysis.MaxEvidence || m.State != nil || m.RetryAfter != 0 {
+		t.Errorf("%v %q, %d bytes of evidence, %d of state, %v", m.Verdict, m.Detail, len(m.Evidence), len(m.State), err)
+	}
 }

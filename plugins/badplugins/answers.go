@@ -42,8 +42,6 @@ func largeError(_ context.Context, arg string, _ *pluginv1.EvaluateReply) error 
 // reason that the host gives.
 var measurements = map[string]func(*pluginv1.EvaluateReply){
 	"verdict":     func(r *pluginv1.EvaluateReply) { r.Verdict = 99 },
-	"detail":      func(r *pluginv1.EvaluateReply) { r.Detail = "two\nlines" },
-	"evidence":    func(r *pluginv1.EvaluateReply) { r.Evidence = make([]byte, 65<<10) },
 	"state":       func(r *pluginv1.EvaluateReply) { r.State = make([]byte, 65<<10) },
 	"retry_after": func(r *pluginv1.EvaluateReply) { r.RetryAfter = &durationpb.Duration{Seconds: -1} },
 	"encoding":    func(r *pluginv1.EvaluateReply) { r.ProtoReflect().SetUnknown([]byte{4<<3 | 2, 1, 0xff}) }, // detail, not UTF-8

@@ -87,10 +87,11 @@ func TestRefused(t *testing.T) {
 	link := func(rel, to string) func(string) error {
 		return instead(rel, func(path string) error { return os.Symlink(to, path) })
 	}
+	errNotRoot := errors.New("requires root")
 	chown := func(rel string) func(string) error {
 		return func(dir string) error {
 			if os.Geteuid() != 0 {
-				t.Skip("requires root")
+				return errNotRoot
 			}
 			return os.Chown(filepath.Join(dir, rel), 12345, -1)
 		}
@@ -174,7 +175,9 @@ func TestRefused(t *testing.T) {
 			}
 			t.Cleanup(func() { _ = os.RemoveAll(dir) })
 			script(t, dir, "mine", "1.0.0", says("mine", kindAnalysis))
-			if err := tc.change(dir); err != nil {
+			if err := tc.change(dir); errors.Is(err, errNotRoot) {
+				t.Skip(err)
+			} else if err != nil {
 				t.Fatal(err)
 			}
 			d := open(t, dir, analysisID("mine"))

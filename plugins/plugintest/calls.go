@@ -58,7 +58,7 @@ func (c *caller) call(ctx context.Context) error {
 
 // callWait is how long the suite waits for an answer that comes within a fraction
 // of it on a machine that is not busy.
-const callWait = 20 * time.Second
+const callWait = 16*time.Second + slack
 
 // unlessUnable drops the error of a plugin that says that it could not measure or
 // check, and keeps what no plugin says of itself.

@@ -12,7 +12,7 @@ import (
 )
 
 // checkWait is the most that one check may take.
-const checkWait = 2 * time.Minute
+const checkWait = 30 * slack
 
 // A check is one promise. run returns nil when it is kept, a *problem when it is
 // not, or why it could not be looked at.

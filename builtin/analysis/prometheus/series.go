@@ -58,6 +58,9 @@ func (c Config) divide(upper, lower []point) ([]point, error) {
 	for _, p := range lower {
 		delete(numerators, p.labels)
 	}
+	if len(numerators) > 0 && len(upper) == 1 {
+		return nil, fmt.Errorf("denominator: ambiguous %d: no series has the labels of the numerator", len(lower))
+	}
 	if len(numerators) > 0 {
 		return nil, fmt.Errorf("numerator: ambiguous %d: no denominator has the same labels", len(numerators))
 	}

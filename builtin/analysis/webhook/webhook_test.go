@@ -134,7 +134,7 @@ func TestAnswers(t *testing.T) {
 		{name: "a good body with a bad status", status: 500, body: says(`,"verdict":"pass"`), want: "MISSING unreachable: the endpoint returned 500"},
 		{name: "accepted is no answer", status: 202, body: says(`,"verdict":"pass"`), want: "MISSING unreachable: the endpoint returned 202"},
 		{name: "no content", status: 204, want: "MISSING unreachable: the endpoint returned 204"},
-		{name: "unauthorised", status: 401, body: says(`,"verdict":"pass"`), want: "MISSING unreachable: the endpoint returned 401"},
+		{name: "unauthorised", status: 401, body: says(`,"verdict":"pass"`), want: "MISSING unauthorized: the endpoint returned 401"},
 		{name: "as long as allowed", body: says(`,"value":1`) + strings.Repeat(" ", 1<<20-len(says(`,"value":1`))), want: "VALUE 1"},
 		{name: "a byte too long", body: says(`,"value":1`) + strings.Repeat(" ", 1<<20-len(says(`,"value":1`))+1), want: "MISSING bad body: more than 1048576 bytes"},
 	} {

@@ -72,3 +72,17 @@ func TestNothingIsOverwrittenOrLeft(t *testing.T) {
 		}
 	}
 }
+
+func TestModuleWithoutACheckoutIsPortable(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "x")
+	if _, err := Write(dir, Options{Kind: "probe", Name: "x", Version: "v0.2.0"}); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := os.ReadFile(filepath.Join(dir, "go.mod"))
+	if want := "module example.com/x\n\ngo " + goVersion + "\n\nrequire " + Module + " v0.2.0\n"; string(got) != want {
+		t.Errorf("go.mod:\n%s", got)
+	}
+	if own, _ := os.ReadFile(checkout + "/go.mod"); !strings.Contains(string(own), "\ngo "+goVersion+"\n") {
+		t.Error("goVersion differs from the project's go.mod")
+	}
+}
