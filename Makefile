@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) chromium curl git ip nginx node npm openssl python3 tinyproxy valkey-sentinel valkey-server
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip nginx node npm openssl python3 tinyproxy valkey-sentinel valkey-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores.
@@ -117,8 +117,11 @@ cover: tools ## report test coverage by package
 	$(GO) tool cover -func=$(CACHE)/cover.out | tail -1
 
 .PHONY: lint
-lint: ## run gofmt, go vet and the linters in .golangci.yml
+lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
+	@.ci/install flake8 mypy
+	flake8 --max-line-length 100 $$(git ls-files '*.py')
+	mypy --strict --ignore-missing-imports --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 

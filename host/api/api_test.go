@@ -533,7 +533,7 @@ func badRows() (rows []row) {
 		unary("query: no name", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.Name = "" }), invalid, "analysis[0].name"),
 		unary("query: no query", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.Query = "" }), invalid, "analysis[0].query"),
 		unary("query: scheme", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.PrometheusUrl = "ftp://a" }), invalid, "analysis[0].prometheus_url"),
-		unary("query: timeout", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.TimeoutMs = 5001 }), invalid, "analysis[0].timeout_ms"),
+		unary("query: timeout", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.TimeoutMs = 60_001 }), invalid, "analysis[0].timeout_ms"),
 		unary("query: provider", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.Provider = "nope" }), invalid, "analysis[0].provider"),
 		unary("query: config", client.StartRollout, query(func(q *donav1.AnalysisQuery) {
 			q.Config = &structpb.Struct{Fields: map[string]*structpb.Value{"nope": structpb.NewBoolValue(true)}}

@@ -181,7 +181,7 @@ func TestEachLimit(t *testing.T) {
 		{"query: name", limits.NameLen, false, "analysis[0].name", ask(func(q *donav1.AnalysisQuery, n int) { q.Name = x(n) })},
 		{"query: query", limits.QueryLen, false, "analysis[0].query", ask(func(q *donav1.AnalysisQuery, n int) { q.Query = x(n) })},
 		{"query: URL", limits.URLLen, false, "analysis[0].prometheus_url", ask(func(q *donav1.AnalysisQuery, n int) { q.PrometheusUrl = "http://a/" + x(n-len("http://a/")) })},
-		{"query: timeout", limits.QueryTimeoutMS, false, "analysis[0].timeout_ms", ask(func(q *donav1.AnalysisQuery, n int) { q.TimeoutMs = uint32(n) })},
+		{"query: timeout", limits.MaxQueryTimeoutMS, false, "analysis[0].timeout_ms", ask(func(q *donav1.AnalysisQuery, n int) { q.TimeoutMs = uint32(n) })},
 		{"query: config", limits.PluginConfigLen, false, "analysis[0].config", ask(func(q *donav1.AnalysisQuery, n int) { q.Config = sized(n) })},
 
 		{"SetServicePolicy: regions", limits.RegionsPerRule, false, "residency.allowed_regions", policy(func(r *donav1.SetServicePolicyRequest, n int) {

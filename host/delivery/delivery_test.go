@@ -407,7 +407,7 @@ func TestCanaryWaitsForItsPlugin(t *testing.T) {
 	w.start(req)
 	w.analyzer.away.Store(true)
 	w.tick()
-	w.is(donav1.Deployment_STATE_WAITING, "the plugin is not running and cannot validate the query; try again (1 of 10 s)")
+	w.is(donav1.Deployment_STATE_WAITING, "the plugin is not running on host h1 and cannot validate the query; see dona plugin inspect (1 of 10 s)")
 	w.analyzer.away.Store(false)
 	w.tick()
 	w.is(donav1.Deployment_STATE_RUNNING, "")

@@ -72,6 +72,9 @@ func Main(ctx context.Context, args []string) int {
 func (a *app) run(ctx context.Context, args []string) int {
 	a.completing = len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd)
 	root := a.root()
+	if len(args) > 0 && args[0] == "--version" {
+		args = append([]string{"version"}, args[1:]...)
+	}
 	root.SetArgs(args)
 	root.SetIn(a.stdin)
 	root.SetOut(counted{a})
