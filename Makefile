@@ -121,7 +121,7 @@ lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
-	mypy --strict --ignore-missing-imports --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
+	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 
