@@ -20,13 +20,14 @@ const (
 
 // ListIdentities returns the identities that are revoked or have an unexpired SVID.
 func (i *Issuer) ListIdentities(ctx context.Context) (reply *donav1.ListIdentitiesReply, err error) {
+	now := i.o.Wall() // scan bounds must be the same in every run of a transaction
 	err = i.o.Store.View(ctx, func(tx store.ReadTx) error {
 		reply = new(donav1.ListIdentitiesReply)
 		revoked, err := loadRevocations(tx)
 		if err != nil {
 			return err
 		}
-		err = scanRecords(tx, issuedIndex, issuedPrefix, i.o.Wall().UnixMilli(), maxListed+1, func(member string, record store.Record) error {
+		err = scanRecords(tx, issuedIndex, issuedPrefix, now.UnixMilli(), maxListed+1, func(member string, record store.Record) error {
 			if reply.Truncated = len(reply.Identities) == maxListed; reply.Truncated {
 				return nil
 			}
@@ -65,12 +66,12 @@ func (i *Issuer) ListTokens(ctx context.Context) (reply *donav1.ListTokensReply,
 		if err != nil {
 			return err
 		}
-		return scanRecords(tx, tokenIndex, tokenKey(""), tx.Now().UnixMilli()+1, 0, func(id string, record store.Record) error {
+		return scanRecords(tx, tokenIndex, tokenKey(""), 0, 0, func(id string, record store.Record) error {
 			t := new(statev1.Token)
 			if err := store.Parse(tokenKey(id), record, t); err != nil {
 				return err
 			}
-			if !revokesToken(revoked[digest(t.GetSpiffeId())], t) && !revokesToken(revoked[digest(t.GetCreatedBy())], t) {
+			if t.GetExpiresMs() > tx.Now().UnixMilli() && !revokesToken(revoked[digest(t.GetSpiffeId())], t) && !revokesToken(revoked[digest(t.GetCreatedBy())], t) {
 				reply.Tokens = append(reply.Tokens, &donav1.BootstrapTokenInfo{
 					TokenId: id, SpiffeId: t.GetSpiffeId(), ExpiresUnix: t.GetExpiresMs() / 1000, UsesLeft: t.GetUses(), CreatedBy: t.GetCreatedBy(),
 				})
@@ -112,11 +113,14 @@ func (i *Issuer) recordIssued(tx store.Tx, id, enrolledBy string, expires time.T
 
 // pruneIssued removes a few expired identities for each new one, which bounds the inventory.
 func (i *Issuer) pruneIssued(tx store.Tx) error {
-	expired, err := tx.Scan(issuedIndex, 0, uint64(max(i.o.Wall().Add(-time.Hour).UnixMilli(), 0)), 4)
+	oldest, err := tx.Scan(issuedIndex, 0, store.MaxScore, 4)
 	if err != nil {
 		return err
 	}
-	for _, e := range expired {
+	for _, e := range oldest {
+		if int64(e.Score) > i.o.Wall().Add(-time.Hour).UnixMilli() {
+			break
+		}
 		if err := tx.Delete(issuedPrefix + e.Member); err != nil {
 			return err
 		}

@@ -1,13 +1,18 @@
 package identity_test
 
 import (
+	"context"
 	"crypto/x509"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store/redis"
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
 
 const admin = "spiffe://" + domain + "/admin/root"
@@ -170,4 +175,37 @@ func TestOnlyTheHostIsValidForHostNames(t *testing.T) {
 	}
 	_, err := i.CreateToken(t.Context(), admin, identity.TokenRequest{Service: "dona.example.org"})
 	wantRefusal(t, err, refusal.Invalid)
+}
+
+// TestInventoryOnRedis uses a clock that advances between reads. Redis reruns a transaction
+// after each fetch, so a scan whose bounds depend on that clock would never finish.
+func TestInventoryOnRedis(t *testing.T) {
+	target, err := redis.ParseURL("redis://" + redistest.Start(t, redistest.Safe...).Addr)
+	fatal(t, err)
+	target.Cluster = "default"
+	st, err := redis.Open(t.Context(), redis.Options{Target: target, Dir: filepath.Join(t.TempDir(), "data"), CallTimeout: 10 * time.Second})
+	fatal(t, err)
+	t.Cleanup(func() { _ = st.Close() })
+	redistest.Await(t, "the store to be ready", func() bool { return st.Info().State == "ready" })
+	var ahead atomic.Int64
+	o := options(t, st)
+	o.Store = st // without the audit deadline, for a loaded machine
+	o.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Add(int64(time.Millisecond)))) }
+	i := open(t, o)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, service := range []string{"expires", "web"} {
+		ahead.Add(int64(3 * time.Hour))
+		_, err := i.WithToken(ctx, tokenFor(t, i, service, 2).Text, identity.Request{CSR: plain(t)})
+		fatal(t, err)
+	}
+	if got, err := i.ListIdentities(ctx); err != nil || len(got.Identities) != 1 || !strings.HasSuffix(got.Identities[0].SpiffeId, "/web") {
+		t.Errorf("identities: %v, %v", got, err)
+	}
+	if got, err := i.ListTokens(ctx); err != nil || len(got.Tokens) != 2 {
+		t.Errorf("tokens: %v, %v", got, err)
+	}
+	if got, err := i.Revoke(ctx, admin, "svc/expires", ""); err != nil || got.ExpiresUnix != 0 {
+		t.Errorf("the expired identity was not pruned: %v, %v", got, err)
+	}
 }
