@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -83,7 +85,7 @@ func parsePath(domain, path string) (ID, error) {
 		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
 	}
 	for _, part := range parts {
-		if !validSegment(part) {
+		if spiffeid.ValidatePathSegment(part) != nil {
 			return ID{}, fmt.Errorf("has the invalid segment %s: segments may contain only A-Z, a-z, 0-9 and ._- and must not be \".\" or \"..\"", limits.QuoteOrEmpty(part))
 		}
 	}
@@ -95,26 +97,7 @@ func parsePath(domain, path string) (ID, error) {
 	return id, nil
 }
 
-func validSegment(s string) bool {
-	if s == "" || s == "." || s == ".." {
-		return false
-	}
-	for i := range len(s) {
-		if c := s[i]; !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-') {
-			return false
-		}
-	}
-	return true
-}
-
 func validDomain(s string) bool {
-	if s == "" || len(s) > 255 {
-		return false
-	}
-	for i := range len(s) {
-		if c := s[i]; !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-') {
-			return false
-		}
-	}
-	return true
+	_, err := spiffeid.TrustDomainFromString(s)
+	return err == nil && len(s) <= 255
 }

@@ -3,11 +3,11 @@ package identity
 import (
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/atomicfile"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
@@ -33,24 +33,11 @@ func Save(dir string, s *SVID) error {
 		name string
 		text []byte
 	}{{svidfile.BundleFile, bundle}, {svidfile.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})}, {svidfile.CertFile, certs}} {
-		if err := replace(filepath.Join(dir, f.name), f.text); err != nil {
+		if err := atomicfile.Write(filepath.Join(dir, f.name), f.text); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func replace(name string, text []byte) error {
-	tmp, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*") // 0600
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(tmp.Name()) }()
-	_, err = tmp.Write(text)
-	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(tmp.Name(), name)
 }
 
 // load reads what Save has written, when it is valid now.
