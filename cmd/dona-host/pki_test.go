@@ -21,10 +21,11 @@ for ca in first second; do
   sign $ca.key root 'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\nsubjectKeyIdentifier=hash' >$ca.pem
   cat $ca.pem root.pem >$ca.chain
 done
-mkdir host admin
+mkdir -p host admin ns/shop/sa
 ec host/key.pem
+ec ns/shop/sa/key.pem
 openssl genrsa -traditional -out admin/key.pem 2048
-for role in host admin; do
+for role in host admin ns/shop/sa; do
   sign $role/key.pem first "keyUsage=critical,digitalSignature\nsubjectAltName=URI:spiffe://dona.local/$role/x" >$role/cert.pem
   cat first.pem >>$role/cert.pem
   cp root.pem $role/bundle.pem
@@ -117,13 +118,33 @@ func TestIntermediateCA(t *testing.T) {
 	s.run("until dona svid ca retire --force; do sleep 1; done; dona services", 0, "")
 }
 
-func TestRenewKeepsAnExternalIdentity(t *testing.T) {
+func TestExternalIdentities(t *testing.T) {
 	s := newPKIShell(t)
 	s.run(opensslPKI+"dona-host init h", 0, "")
+	s.run(`echo 'identities: [{id: spiffe://dona.local/ns/shop/sa/x, role: workload, name: web}]' >roles; echo "identity.roles_file: $PWD/roles" >>h/dona.yaml`, 0, "")
 	s.args = append(s.args, "--identity-dir", s.dir+"/host")
 	s.start()
 	s.run("cp -r admin before; dona --identity admin svid renew", 1, "your own PKI")
 	s.run("diff -r admin before; dona --identity admin services", 0, "")
+
+	s.env = append(s.env, "DONA_IDENTITY=admin")
+	s.run("dona register other --identity ns/shop/sa --variant v1 --address $HTTPS", 1, "identity")
+	s.background("dona register web --identity ns/shop/sa --variant v1 --address $HTTPS", "endpoint registered")
+	s.run("dona svid revoke spiffe://dona.local/ns/shop/sa/x; while dona status web | grep $HTTPS; do sleep 0.2; done", 0, "revoked")
+}
+
+// TestReenrollment replaces the revoked identity of a workload that keeps running.
+func TestReenrollment(t *testing.T) {
+	s := newPKIShell(t)
+	s.run("dona-host init h", 0, "")
+	s.start()
+	const enroll = "token --service web; dona svid issue --token-file token --out web"
+	s.run(enroll+"; cp -r web stolen", 0, "")
+	s.background("dona register web --identity web --variant v1 --address $HTTPS", "endpoint registered")
+	s.run("dona svid revoke svc/web; while dona status web | grep $HTTPS; do sleep 0.2; done", 0, "")
+	s.run(enroll, 1, "dona svid reinstate")
+	s.run("dona svid reinstate svc/web; "+enroll+"; until dona status web | grep $HTTPS; do sleep 0.2; done", 0, "")
+	s.run("dona --identity stolen svid renew", 1, "revoked")
 }
 
 func TestWorkloadAPI(t *testing.T) {
