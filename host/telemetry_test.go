@@ -145,19 +145,14 @@ func TestTelemetry(t *testing.T) {
 			received.Store(r.URL.Path, strings.Contains(string(body), "SetFlag"))
 		}))
 		defer collector.Close()
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		check(t, err)
 		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")
 		t.Setenv("OTEL_METRICS_EXPORTER", "otlp,prometheus")
-		t.Setenv("OTEL_EXPORTER_PROMETHEUS_HOST", "127.0.0.1")
-		t.Setenv("OTEL_EXPORTER_PROMETHEUS_PORT", fmt.Sprint(free.Addr().(*net.TCPAddr).Port))
-		check(t, free.Close())
 		r := start(t, nil)
-		if text := metricsOf(t, free.Addr().String()); !strings.Contains(text, "dona_build_info") {
-			t.Errorf("the Prometheus exporter serves %.500s", text)
-		}
 		use(t, r)
+		if !strings.Contains(r.log.String(), "own /metrics") {
+			t.Error("the log does not point to /metrics")
+		}
 		for _, path := range []string{"/v1/traces", "/v1/metrics"} {
 			if ok, _ := received.Load(path); ok != true {
 				t.Errorf("%s did not receive the call", path)

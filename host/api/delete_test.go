@@ -40,11 +40,12 @@ func (tx keyLogTx) Put(key string, value []byte) error {
 	return tx.Tx.Put(key, value)
 }
 
-// leftOfWeb lists the records of the service web outside its audit log.
+// leftOfWeb lists the records of the service web outside its audit log. Replay fences
+// belong to reporters and expire by themselves.
 func (k *keyLog) leftOfWeb(t *testing.T) (left []string) {
 	var keys []string
 	for key := range k.keys.Range {
-		if key := key.(string); strings.HasPrefix(key, "ingress/") || strings.Contains(key+"/", "/web/") && !strings.HasPrefix(key, "audit") {
+		if key := key.(string); strings.HasPrefix(key, "ingress/") || strings.Contains(key+"/", "/web/") && !strings.HasPrefix(key, "audit") && !strings.HasPrefix(key, "fence/") {
 			keys = append(keys, key)
 		}
 	}

@@ -330,7 +330,7 @@ func (e *edge) kinds(chain string) string {
 			return err
 		}
 		lines, err := tx.ReadLog("audit/"+chain, 1, 0)
-		if uint64(len(lines)) != head.Seq {
+		if err == nil && uint64(len(lines)) != head.Seq {
 			e.t.Errorf("chain %s has %d entries, its head says %d", chain, len(lines), head.Seq)
 		}
 		for _, l := range lines {

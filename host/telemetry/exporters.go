@@ -30,6 +30,10 @@ func selected(env *otelenv.Env, signal string) []string {
 		others = append(others, "prometheus")
 	}
 	names := env.Exporters(signal, others...)
+	if i := slices.Index(names, "prometheus"); i >= 0 { // that exporter drops bridged metrics
+		names = slices.Delete(names, i, i+1)
+		env.Warnings = append(env.Warnings, "prometheus in OTEL_METRICS_EXPORTER opens no extra listener; scrape this program's own /metrics")
+	}
 	if env.Get("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || env.Get("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT") != "" {
 		return names
 	}

@@ -63,7 +63,7 @@ func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona
 		if service, ok := strings.CutPrefix(w.identity.ID().Path(), "/svc/"); ok {
 			w.service, renew = service, dir != ""
 		} else if !nonWorkloadPath.MatchString(w.identity.ID().Path()) {
-			w.service = o.caller // a foreign ID: the host checks this against access.identities
+			w.service = o.caller // a foreign ID: the host checks this against identity.roles_file
 		}
 		options = append(options, dona.WithIdentity(w.identity))
 	}
