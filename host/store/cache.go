@@ -137,6 +137,15 @@ func (p *pinned) scan(q ScanQuery) ([]Entry, bool) {
 	if found, ok := p.known.Scans[q]; ok {
 		return found, true
 	}
+	// An update's limit grows with its own index writes. A fetched scan of the same
+	// range still answers it if it was longer or complete.
+	if p.cache != nil {
+		for known, found := range p.known.Scans {
+			if known.Index == q.Index && known.From == q.From && known.To == q.To && (known.Limit >= q.Limit || len(found) < known.Limit) {
+				return found[:min(len(found), q.Limit)], true
+			}
+		}
+	}
 	p.miss.Scans = append(p.miss.Scans, q)
 	return nil, false
 }
