@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,13 +16,18 @@ import (
 
 type etcdFigures struct {
 	name         string
-	small, large usage
+	small, large etcdUsage
+}
+
+type etcdUsage struct {
+	usage
+	renewals float64 // per second
 }
 
 // measureEtcd runs once for both stores.
 var measureEtcd = sync.OnceValues(func() (f etcdFigures, err error) {
 	var named sync.Once
-	f.small, f.large, err = bothScales(scaled(1000), func(services int) (u usage, err error) {
+	f.small, f.large, err = bothScales(scaled(1000), func(services int) (u etcdUsage, err error) {
 		err = withSite(func(s *site) error {
 			version, err := s.startEtcd()
 			if err == nil {
@@ -59,29 +65,26 @@ func (s *site) startEtcd() (version string, err error) {
 }
 
 // etcdLeases gives etcd the connections, streams and heartbeats that the host gets.
-func (s *site) etcdLeases(services int) (u usage, err error) {
+func (s *site) etcdLeases(services int) (u etcdUsage, err error) {
+	var renewals atomic.Int64
 	conns := make([]*grpc.ClientConn, services)
 	if err := spread(services, 0, func(i int) (err error) {
 		if conns[i], err = s.dial("svc/" + serviceName(i)); err != nil {
 			return err
 		}
-		return cmp.Or(s.etcdWatch(conns[i], serviceName(i)), s.etcdRegister(conns[i], serviceName(i), 0))
+		return cmp.Or(s.etcdWatch(conns[i], serviceName(i)), s.etcdRegister(conns[i], serviceName(i), 0, &renewals))
 	}); err != nil {
 		return u, err
 	}
 	if err := spread(services*(endpointsPerService-1), heartbeat, func(i int) error {
-		return s.etcdRegister(conns[i%services], serviceName(i%services), 1+i/services)
+		return s.etcdRegister(conns[i%services], serviceName(i%services), 1+i/services, &renewals)
 	}); err != nil {
 		return u, err
 	}
 	time.Sleep(min(*fleetWarmUp, heartbeat))
-	if u, err = s.measure("", *fleetSample); err != nil {
-		return u, err
-	}
-	keys, err := etcdserverpb.NewKVClient(conns[0]).Range(s.ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
-	if want := int64(services * endpointsPerService); err == nil && keys.Count != want {
-		err = fmt.Errorf("only %d of %d leases were kept alive", keys.Count, want)
-	}
+	renewals.Store(0)
+	u.usage, err = s.measure("", *fleetSample)
+	u.renewals = float64(renewals.Load()) / fleetSample.Seconds()
 	return u, err
 }
 
@@ -100,9 +103,9 @@ func (s *site) etcdWatch(conn *grpc.ClientConn, service string) error {
 	}})
 }
 
-func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int) error {
+func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int, renewals *atomic.Int64) error {
 	leases := etcdserverpb.NewLeaseClient(conn)
-	lease, err := leases.LeaseGrant(s.ctx, &etcdserverpb.LeaseGrantRequest{TTL: int64(3 * heartbeat / time.Second)})
+	lease, err := leases.LeaseGrant(s.ctx, &etcdserverpb.LeaseGrantRequest{TTL: 3600}) // a backlog during setup must not expire it
 	if err != nil {
 		return err
 	}
@@ -110,7 +113,7 @@ func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int)
 	if err != nil {
 		return err
 	}
-	go func() { // a failure shows as a missing key
+	go func() { // a failure shows as missing renewals
 		for range time.Tick(heartbeat) {
 			if stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: lease.ID}) != nil {
 				return
@@ -118,6 +121,7 @@ func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int)
 			if _, err := stream.Recv(); err != nil {
 				return
 			}
+			renewals.Add(1)
 		}
 	}()
 	_, err = etcdserverpb.NewKVClient(conn).Put(s.ctx, &etcdserverpb.PutRequest{

@@ -54,8 +54,12 @@ func fleetLeases(store string) ([]row, string, error) {
 			row{work: "Redis CPU, " + many, ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: few},
 			row{work: fmt.Sprintf("one report among %d idle services", large.services), ours: b, peer: a, unit: "lookups", what: fmt.Sprintf("%d services", small.services), limit: 1})
 	}
-	return rows, fmt.Sprintf("Each service has %d endpoints and one watcher on one mTLS connection. "+
-		"In etcd, each endpoint is a key with a lease and a keep-alive stream. Measured for %s.\n", endpointsPerService, *fleetSample), nil
+	text := fmt.Sprintf("Each service has %d endpoints and one watcher on one mTLS connection. Measured for %s.", endpointsPerService, *fleetSample)
+	if *fleetBaseline {
+		text += fmt.Sprintf(" In etcd, each endpoint is a key with a lease and a keep-alive stream; it served %.0f of %.0f keep-alives/s.",
+			etcd.large.renewals, float64(large.services*endpointsPerService)/heartbeat.Seconds())
+	}
+	return rows, text + "\n", nil
 }
 
 func (f *leaseFigures) measure(s *site, store string) error {
