@@ -40,7 +40,14 @@ func TestDeadlineOfTheOtherSide(t *testing.T) {
 				t.Errorf("%s: %v, want ErrDeadline", name, err)
 			}
 		}
-		s.back(name, before)
+		if name == "raw" { // it cannot report that its calls have returned, so it is reloaded
+			s.back(name, before)
+		}
+	}
+	for _, name := range everyKind {
+		if now := s.state(name); now.GetExits() != 0 || name != "raw" && now.GetStarts() != 1 {
+			t.Errorf("%s returned at its deadline, but: %v", name, now)
+		}
 	}
 }
 

@@ -119,14 +119,14 @@ var allSecret, _ = schema.Compile(`{"writeOnly":true}`)
 func (h *Host) Redact(id ID, config *structpb.Struct) *structpb.Struct {
 	known := allSecret
 	if s, ok := h.known(id); ok {
-		if s.origin == SourceBuiltin {
-			return config // built-ins accept no secrets from requests
-		}
 		s.mu.Lock()
-		if s.schema != nil {
-			known = s.schema
-		}
+		last := s.schema
 		s.mu.Unlock()
+		if last != nil {
+			known = last
+		} else if s.origin == SourceBuiltin {
+			return config // the host's built-ins accept no secrets from requests
+		}
 	}
 	return known.MapSecrets(config, func(_, value string) string {
 		if strings.HasPrefix(value, SecretPrefix) {

@@ -75,7 +75,7 @@ var withoutHost = map[string]int{
 	"bucket": ExitOK, "version": ExitOK, "completion": ExitOK, "store restore": ExitUsage, "store compact": ExitUsage, "demo": ExitConfig, "svid renew": ExitUsage,
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
-	"plugin new": ExitUsage, "plugin test": ExitUsage,
+	"plugin new": ExitUsage, "plugin test": ExitUsage, "plugin remove": ExitUsage, "plugin call": ExitFailed,
 	"proxy": ExitUsage, "register": ExitUsage,
 }
 
