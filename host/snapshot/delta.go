@@ -5,6 +5,13 @@ import (
 	"sync"
 )
 
+// A snapshot that fits into one packet gains little from deltas, and a host has
+// thousands of them, so it keeps fewer old versions.
+const (
+	smallSnapshot = 1 << 10 // bytes
+	smallHistory  = 4
+)
+
 // base is an older version that a delta to the published one may start from, and
 // that delta, made when the first watcher asks and shared by all at this base.
 type base struct {
@@ -22,8 +29,12 @@ func (f *Feeds) basesOf(p *published) []base {
 		return nil // a delta cannot name version 0: it would read as none
 	}
 	old := *p.bases.Load()
+	history := f.o.History
+	if len(p.full.data) < smallSnapshot {
+		history = min(history, smallHistory)
+	}
 	first, weight := len(old), p.built.Weight
-	for first > 0 && len(old)-first+1 < f.o.History && weight+old[first-1].built.Weight <= f.o.HistoryBytes {
+	for first > 0 && len(old)-first+1 < history && weight+old[first-1].built.Weight <= f.o.HistoryBytes {
 		first--
 		weight += old[first].built.Weight
 	}

@@ -70,7 +70,8 @@ type Options struct {
 	FirstSyncs  int           // first frames on their way at once: 64
 
 	// For each name so many older versions are kept to make deltas from, and so
-	// many bytes of them: 32 and 2 MiB. They go when nothing changes for Idle.
+	// many bytes of them: 32 and 2 MiB, but at most 4 versions below 1 KiB.
+	// They go when nothing changes for Idle.
 	History, HistoryBytes int
 
 	// Lost says which versions were given out and taken back by the newest fault

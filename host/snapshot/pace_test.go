@@ -98,9 +98,9 @@ func TestCoalescing(t *testing.T) {
 			every(time.Millisecond, 200, change)
 			change(true)
 			change(false)
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(5 * time.Millisecond) // before the burst counts as ended
 			change(true)
-		}, "0:+1 20:+20 60:+40 140:+80 199:+60 209:+2"},
+		}, "0:+1 20:+20 60:+40 140:+80 199:+60 204:+2"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if got := published(t, tc.run); got != tc.want {
