@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -62,7 +63,7 @@ func (s *site) process() (seconds, rss float64, err error) {
 	return (user + system) / clockTicks, pages * float64(os.Getpagesize()) / 1e6, err
 }
 
-// storeSize returns Redis's memory or the size of store.db, in MB.
+// storeSize returns Redis's memory or the disk space of store.db, which is sparse, in MB.
 func (s *site) storeSize() (float64, error) {
 	if s.redis != nil {
 		used, err := s.redisInfo("used_memory")
@@ -72,7 +73,7 @@ func (s *site) storeSize() (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return float64(info.Size()) / 1e6, nil
+	return float64(info.Sys().(*syscall.Stat_t).Blocks*512) / 1e6, nil
 }
 
 // profile writes NAME.cpu and NAME.heap in the background, if -profile is set.
@@ -98,7 +99,7 @@ func (s *site) profile(name string, d time.Duration) <-chan error {
 		return os.WriteFile(filepath.Join(*fleetProfile, name+suffix), data, 0o600)
 	}
 	go func() {
-		done <- cmp.Or(os.MkdirAll(*fleetProfile, 0o700), save(".cpu", fmt.Sprint("profile?seconds=", int(d.Seconds()))), save(".heap", "heap?debug=1"))
+		done <- cmp.Or(os.MkdirAll(*fleetProfile, 0o700), save(".cpu", fmt.Sprint("profile?seconds=", int(d.Seconds()))), save(".heap", "heap"))
 	}()
 	return done
 }
