@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -18,14 +16,6 @@ const (
 	maxBatchDelay = 50 * time.Millisecond
 	batchTimeout  = 2 * time.Second
 )
-
-// renewal is one heartbeat on its way to the store.
-type renewal struct {
-	stream  *Stream
-	report  Report
-	payload proto.Message
-	result  string // the metric's label
-}
 
 // renewals is a batch of heartbeats that share one transaction. Besides saving commits,
 // this keeps the store's deep call stack off the goroutines of idle streams.
@@ -48,6 +38,7 @@ func (r *Registry) renew(ctx context.Context, one *renewal, routine bool) error 
 	busy := len(r.streams) >= batchFrom
 	r.mu.Unlock()
 	if routine && busy {
+		one.mayDefer = true
 		// The wait ignores ctx, so that a heartbeat is never applied after its
 		// stream's End. The batch has its own deadline.
 		batch := r.enqueue(one)
@@ -93,28 +84,4 @@ func (r *Registry) commit(batch *renewals) {
 		}
 		return err
 	})
-}
-
-func (one *renewal) apply(tx store.Tx) error {
-	r := one.stream.registry
-	l, err := one.stream.load(tx)
-	switch {
-	case err != nil:
-		return err
-	case l == nil:
-		one.result = "late"
-		return nil
-	case one.report.Sequence != 0 && one.report.Sequence <= l.GetSequence():
-		one.result = "replayed"
-		return nil
-	}
-	one.result = "renewed"
-	take(l, one.report)
-	l.Heartbeats++
-	l.Detached = false
-	l.DeadlineMs = tx.Now().Add(r.rules.TTL()).UnixMilli()
-	if err := saveLease(tx, l); err != nil {
-		return err
-	}
-	return r.plane.Beat(tx, l, one.payload)
 }

@@ -24,5 +24,6 @@
 //   - Leases, freezes and what they are judged by are store records under the
 //     store's clock, so that all hosts come to the same judgement.
 //
-// All writes are soft: what a crash loses, heartbeats bring back.
+// All writes are soft: what a crash loses, heartbeats bring back. A busy host batches
+// routine heartbeats and keeps some renewals only in memory.
 package session

@@ -78,8 +78,49 @@ func TestHeartbeatsShareTransactions(t *testing.T) {
 		if errs := round(); !errors.Is(errs[0], store.ErrDamaged) || errors.Join(errs[1:]...) != nil {
 			t.Errorf("only the corrupt lease should fail: %v", errors.Join(errs...))
 		}
-		if n := r.lease("e02").GetHeartbeats(); n != 2 {
-			t.Errorf("%d heartbeats were stored, want 2", n)
+		if n, err := streams[2].End(t.Context(), session.Goodbye); err != nil || n != 2 {
+			t.Errorf("%d heartbeats were counted, want 2 (error: %v)", n, err)
 		}
 	})
+}
+
+// A renewal that was not written lasts as long as one that was, also across a crash.
+func TestDeferredRenewals(t *testing.T) {
+	for _, crash := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, openStore(t))
+			defer func() { r.stop() }()
+			streams := r.registerMany(300)
+			tick := time.Tick(beat)
+			rounds := func(n int) {
+				for range n {
+					<-tick
+					var wg sync.WaitGroup
+					for _, s := range streams {
+						wg.Go(func() {
+							if err := s.Beat(t.Context(), session.Report{}, &donav1.EndpointHeartbeat{}); err != nil {
+								t.Error(err)
+							}
+						})
+					}
+					wg.Wait()
+				}
+			}
+			rounds(5)
+			if n := r.lease("e299").GetHeartbeats(); n != 3 {
+				t.Errorf("heartbeat %d was the last one written, want 3", n)
+			}
+			if streams = streams[:299]; crash {
+				r.stop()
+				r = newRig(t, r.store)
+				streams = r.registerMany(299)
+			}
+			rounds(2)
+			time.Sleep(beat * 3 / 4)
+			r.want(300, "just before the third missed heartbeat")
+			rounds(1)
+			time.Sleep(beat / 2)
+			r.want(299, "just after it")
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -46,8 +47,17 @@ func (r *Registry) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("session: start: %w", err)
 	}
+	// A crash loses deferred renewals. Assume that every lease had as many as possible.
+	var lost time.Duration
+	leases := 0
+	for _, ids := range scopes {
+		leases += len(ids)
+	}
+	if leases >= batchFrom {
+		lost = r.rules.TTL() - r.rules.Heartbeat
+	}
 	if err := eachScope(slices.Sorted(maps.Keys(scopes)), func(scope string) error {
-		return r.remember(ctx, scope, scopes[scope])
+		return r.remember(ctx, scope, scopes[scope], lost)
 	}); err != nil {
 		return fmt.Errorf("session: start: %w", err)
 	}
@@ -57,7 +67,7 @@ func (r *Registry) Start(ctx context.Context) error {
 	return nil
 }
 
-func (r *Registry) remember(ctx context.Context, scope string, ids []string) error {
+func (r *Registry) remember(ctx context.Context, scope string, ids []string, lost time.Duration) error {
 	return r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		leases, err := r.leases(tx, scope, ids)
 		if err != nil {
@@ -75,6 +85,9 @@ func (r *Registry) remember(ctx context.Context, scope string, ids []string) err
 		for _, l := range leases {
 			if !l.Remembered {
 				fresh++
+			}
+			if !l.Detached && lost > 0 {
+				l.DeadlineMs = min(l.DeadlineMs+lost.Milliseconds(), tx.Now().Add(r.rules.TTL()).UnixMilli())
 			}
 			l.Remembered, l.Detached = true, true
 			if err := saveLease(tx, l); err != nil {

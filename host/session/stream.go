@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -23,6 +24,8 @@ type Stream struct {
 
 	allow bucket // heartbeats; only Beat touches it
 	beats uint64 // only Beat and End touch it
+
+	deferred atomic.Pointer[deferred] // the last renewal, unless it was written
 
 	once sync.Once
 	done chan struct{}
@@ -91,6 +94,7 @@ func (s *Stream) Beat(ctx context.Context, rep Report, payload proto.Message) er
 		return s.Err()
 	case "renewed":
 		s.beats++
+		s.deferred.Store(one.deferred)
 	}
 	return nil
 }

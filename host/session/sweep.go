@@ -156,7 +156,7 @@ func (r *Registry) due(tx store.ReadTx, now int64) (due map[string][]string, hel
 	oldest := make(map[string]int64)
 	for _, e := range entries {
 		n, ok := parseMember(e.Member)
-		if !ok || n.plane != r.name {
+		if !ok || n.plane != r.name || r.deadline(n, int64(e.Score)) > now {
 			continue
 		}
 		if len(due[n.scope]) == 0 {
@@ -246,7 +246,7 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 		}
 		deadlines := make([]int64, len(leases))
 		for i, l := range leases {
-			deadlines[i] = l.GetDeadlineMs()
+			deadlines[i] = r.deadline(name{r.name, scope, l.GetId()}, l.GetDeadlineMs())
 		}
 		j := Judge(r.rules, sc, deadlines)
 		held, more = j.Held, len(j.End) > endsPerTx
