@@ -113,7 +113,7 @@ func (s smallStore) rollsBack() {
 	began := time.Now()
 	s.bad.Store(true)
 	reason := s.reach(donav1.RolloutStatus_STATE_ROLLED_BACK).Rollout.Reason
-	if !strings.Contains(reason, "requests failed") {
+	if !strings.Contains(reason, " 1 %") { // the error limit
 		s.t.Errorf("rolled back for another reason than its errors: %s", reason)
 	}
 	until(s.t, "the canary to lose its traffic", func() bool { now := s.status(); return now != nil && percent(now) == 0 })
@@ -187,7 +187,7 @@ func TestRollbackUnderReportOverload(t *testing.T) {
 				}
 			})
 		}
-		until(t, "reports to be shed", func() bool { return shed.Load() > 0 })
+		until(t, "reports to be shed", func() bool { return shed.Load() > 300 })
 		s.rollsBack()
 		until(t, "the kill switch", func() bool { return s.setFlag("f", true) == nil })
 		t.Logf("%d reports were shed", shed.Load())
