@@ -1002,7 +1002,7 @@ type Planning struct {
 	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`                             // who compiles, or compiled last
 	Process       string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                       // of that host: an earlier life of it holds no claim
 	UntilMs       int64                  `protobuf:"varint,3,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`       // when its claim ends, store clock; 0 = nobody compiles
-	Inputs        []byte                 `protobuf:"bytes,4,opt,name=inputs,proto3" json:"inputs,omitempty"`                         // SHA-256 of what the plan in force was compiled from; empty = none was accepted
+	Inputs        []byte                 `protobuf:"bytes,4,opt,name=inputs,proto3" json:"inputs,omitempty"`                         // SHA-256 of the current plan's input, then that of its plugin version; empty = none was accepted
 	RefreshMs     int64                  `protobuf:"varint,5,opt,name=refresh_ms,json=refreshMs,proto3" json:"refresh_ms,omitempty"` // compile again then, changed or not, store clock; 0 = on change only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
