@@ -59,7 +59,7 @@ func TestChecksKeepTheWriteQueueShort(t *testing.T) {
 	meter := &storemeter.Store{Store: w.store}
 	b := check.New(check.Options{Store: meter, Planes: map[string]check.Plane{pool.CheckPlane: w.p}, Rules: check.DefaultRules(30*time.Second, time.Second)})
 	w.must(b.Look(w.ctx, true))
-	if n := meter.QueuedReads.Swap(0); n > proxies+50 {
+	if n := meter.QueuedReads.Swap(0); n > 3*proxies { // a task's prefetch, record and schedule entry
 		t.Errorf("scheduling %d proxies took %d reads", proxies, n)
 	}
 	w.add("dc", proxies+1)
