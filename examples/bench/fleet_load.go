@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -103,24 +104,29 @@ func (s *site) startTraffic(services, clients int) (*traffic, error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
 	t.stop = func() { cancel(); running.Wait() }
-	running.Go(func() {
-		// Late rounds are made up. Clients start over one second, so that they do
-		// not all report at the same moment.
-		for round, next := 1, time.Now(); ctx.Err() == nil; round++ {
-			for _, target := range targets[:min(clients, clients*round/callsPerSecond)] {
-				pick, err := target.Pick(s.ctx, dona.Request{Unit: strconv.Itoa(rand.IntN(1e6))})
-				if err != nil {
-					t.failed.Add(1)
-					continue
-				}
-				pick.Done(dona.Outcome{Success: true, Latency: 5 * time.Millisecond})
-				t.decisions.Add(1)
-			}
-			next = next.Add(time.Second / callsPerSecond)
-			time.Sleep(time.Until(next))
-		}
-	})
+	for group := range slices.Chunk(targets, 100) {
+		running.Go(func() { t.call(ctx, group) })
+	}
+	time.Sleep(time.Second) // until all have started
 	return t, nil
+}
+
+// call makes up for late rounds. Clients start over one second, so that they do not all
+// report at the same moment.
+func (t *traffic) call(ctx context.Context, targets []*dona.Service) {
+	for round, next := 1, time.Now(); ctx.Err() == nil; round++ {
+		for _, target := range targets[:min(len(targets), len(targets)*round/callsPerSecond)] {
+			pick, err := target.Pick(context.Background(), dona.Request{Unit: strconv.Itoa(rand.IntN(1e6))})
+			if err != nil {
+				t.failed.Add(1)
+				continue
+			}
+			pick.Done(dona.Outcome{Success: true, Latency: 5 * time.Millisecond})
+			t.decisions.Add(1)
+		}
+		next = next.Add(time.Second / callsPerSecond)
+		time.Sleep(time.Until(next))
+	}
 }
 
 func (t *traffic) dropped() (items float64) {

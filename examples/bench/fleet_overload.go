@@ -50,7 +50,7 @@ func fleetOverload(store string) (rows []row, text string, err error) {
 			return err
 		}
 		rows = []row{
-			{work: "calls", ours: calls, unit: "/s"},
+			{work: "calls", ours: calls, peer: float64(clients * callsPerSecond), unit: "/s", what: "the intended load", limit: 0.95, least: true},
 			{work: "host CPU (one core = 100)", ours: u.cpu, unit: "%"},
 			{work: "peak RSS", ours: u.peakRSS(), unit: "MB"},
 			{work: "report items dropped", ours: t.dropped()},
