@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -36,6 +37,9 @@ type Snapshot struct {
 // damaged makes Build fail: without weights, residency or quarantine requests would go
 // where they must not.
 func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Snapshot, error) {
+	if err := prefetchBuild(tx, service, previous); err != nil {
+		return nil, err
+	}
 	head, err := p.Head(tx, service)
 	if err != nil {
 		return nil, err
@@ -71,6 +75,27 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	failOver(next.Config)
 	next.seal()
 	return next, nil
+}
+
+// prefetchBuild requests in one round trip what a rebuild will probably read.
+func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err error) {
+	if previous == nil {
+		return nil
+	}
+	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service)}
+	if len(previous.endpoints) >= largeService {
+		keys = append(keys, journalKey(service))
+	} else {
+		_, err = store.ScanMany(tx, store.ScanQuery{Index: flagIndex(service)}, store.ScanQuery{Index: endpointIndex(service)})
+		for _, e := range previous.endpoints {
+			keys = append(keys, endpointKey(service, e.id))
+		}
+		for _, f := range previous.flags {
+			keys = append(keys, flagKey(service, f.id))
+		}
+	}
+	_, getErr := tx.GetMany(keys...)
+	return cmp.Or(err, getErr)
 }
 
 func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snapshot, changes changeSet) (err error) {
