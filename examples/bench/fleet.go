@@ -14,8 +14,8 @@ import (
 
 const (
 	fleetGroup = "fleet"
-	// slowStart is the warm-up after which new endpoints have their final weight.
-	slowStart           = 36 * time.Second
+	// slowStart is the warm-up after which new endpoints have their final weight and plan.
+	slowStart           = 46 * time.Second
 	heartbeat           = 5 * time.Second
 	endpointsPerService = 10
 	fleetPatience       = 2 * time.Minute
