@@ -98,8 +98,10 @@ func (h *Host) stopHTTP() {
 func (h *Host) sameOrigin(next http.HandlerFunc) http.HandlerFunc {
 	allowed := func(name string) bool { return slices.Contains(h.config.AllowedHosts, strings.ToLower(name)) }
 	return func(w http.ResponseWriter, r *http.Request) {
-		protected := r.TLS != nil || h.secured() && r.Pattern == "/v1/"
-		if name := (&url.URL{Host: r.Host}).Hostname(); !protected && !localName(name) && !allowed(name) {
+		// Scrapers and extraction clients reach a plaintext host by any of its names.
+		peer, _ := netip.ParseAddrPort(r.RemoteAddr)
+		anyName := r.TLS != nil || r.Pattern == "GET /metrics" || r.Pattern == "/v1/" && (h.secured() || !peer.Addr().IsLoopback())
+		if name := (&url.URL{Host: r.Host}).Hostname(); !anyName && !localName(name) && !allowed(name) {
 			http.Error(w, "the Host header "+limits.Quote(name)+" is not a loopback name; add it to http.allowed_hosts", http.StatusMisdirectedRequest)
 			return
 		}

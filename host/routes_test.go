@@ -49,6 +49,14 @@ func TestHostAndOriginChecks(t *testing.T) {
 			}
 		}
 	}
+	scrape, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+where.Ops+"/metrics", nil)
+	check(t, err)
+	scrape.Close, scrape.Host = true, "node.example"
+	resp, err := http.DefaultClient.Do(scrape)
+	check(t, err)
+	if check(t, resp.Body.Close()); resp.StatusCode != http.StatusOK {
+		t.Errorf("a scrape by machine name returned %d", resp.StatusCode)
+	}
 	if code, _ := post(t, "http://"+where.Ops+listServices, "Accept", "*/*"); code != http.StatusNotFound {
 		t.Errorf("an RPC on the ops listener returned %d", code)
 	}
