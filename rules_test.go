@@ -163,7 +163,7 @@ func TestNames(t *testing.T) {
 	if exec.Command("git", "rev-parse", "HEAD").Run() != nil {
 		t.Skip("missing tool: git")
 	}
-	allowed := []string{"proto", "host", "internal", "plugins", "sdk", "builtin", "cmd", "examples", "docs", "PLUGINS.md", "README.md",
+	allowed := []string{"proto", "host", "plugins", "sdk", "builtin", "cmd", "examples", "docs", "PLUGINS.md", "README.md",
 		"Makefile", "go.mod", "go.sum", "buf.yaml", "buf.gen.yaml", "rules_test.go", "links_test.go", "LICENSE"}
 	for _, name := range strings.Fields(output(t, "git", "ls-tree", "--name-only", "HEAD")) {
 		if !strings.HasPrefix(name, ".") && !slices.Contains(allowed, name) {

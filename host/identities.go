@@ -16,7 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/spiffesocket"
+	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
 )
 
 // openIssuer makes the issuer, when this host

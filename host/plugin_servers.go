@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/internal/backend"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // configuredServer reports whether an analysis provider's current settings list a URL.

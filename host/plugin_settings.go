@@ -14,11 +14,11 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/internal/backend"
-	"github.com/dodona-project/dodona/internal/secretfile"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // maxServersLen keeps the servers within what one environment variable can hold.

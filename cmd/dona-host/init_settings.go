@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // The host flags that init accepts and writes to the configuration.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/atomicfile"
 	"github.com/dodona-project/dodona/sdk/attest"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 const (

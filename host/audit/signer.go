@@ -17,8 +17,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/internal/secretfile"
 	"github.com/dodona-project/dodona/sdk/attest"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // A Signer holds the key that reports are signed with. Safe for concurrent use.

@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // keyDir is the directory of a host's authorities: each is one file with its

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/dodona-project/dodona/internal/otelenv"
+	"github.com/dodona-project/dodona/sdk/shared/otelenv"
 )
 
 // Settings select the signals to export.

@@ -27,7 +27,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"google.golang.org/grpc/stats"
 
-	"github.com/dodona-project/dodona/internal/otelenv"
+	"github.com/dodona-project/dodona/sdk/shared/otelenv"
 )
 
 // Host says who exports.

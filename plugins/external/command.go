@@ -15,9 +15,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/atomicfile"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // A command is stored as DIR/_commands/NAME/command.json, next to a copy of its program

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/dodona-project/dodona/internal/atomicfile"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // Seen is what a verifier remembers of a chain: the newest head that it has

@@ -16,9 +16,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/internal/pemkey"
-	"github.com/dodona-project/dodona/internal/secretfile"
-	"github.com/dodona-project/dodona/internal/spiffesocket"
+	"github.com/dodona-project/dodona/sdk/shared/pemkey"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
 )
 
 // A ControlPlane is what a file says of the connection to the control plane: whether it is

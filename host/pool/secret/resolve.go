@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // maxFile is more than any credential; a file above it is another file.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/atomicfile"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // lockName is the file that the host which runs has locked.

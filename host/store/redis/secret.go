@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // maxSecret is more than any password; a file above it is another file.

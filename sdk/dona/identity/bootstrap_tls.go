@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // bootstrapCredentials accepts a server with a host SVID from one of the CAs in caFile or

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/atomicfile"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // Save writes an SVID into a folder, which it makes, for its owner only, as svidfile

@@ -25,8 +25,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/semver"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
 // What the rules of one flag may have.

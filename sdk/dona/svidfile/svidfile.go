@@ -29,8 +29,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"github.com/dodona-project/dodona/internal/pemkey"
-	"github.com/dodona-project/dodona/internal/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/pemkey"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // Names of the files in an identity's directory.

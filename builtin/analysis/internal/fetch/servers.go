@@ -10,7 +10,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/dodona-project/dodona/internal/backend"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // minRedacted is the shortest secret that is removed from a body before it is parsed.

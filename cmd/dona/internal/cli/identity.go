@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/internal/spiffesocket"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
 )
 
 // identitySource is an identity from files or from the Workload API.

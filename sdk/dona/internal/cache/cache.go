@@ -27,9 +27,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/atomicfile"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
+	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // MaxFile is the largest file that is read, in bytes: twice the largest snapshot.
