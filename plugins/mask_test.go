@@ -72,3 +72,12 @@ func TestSecretsAreFoundBeforeFieldsAreCut(t *testing.T) {
 		t.Errorf("%q, %v", msg, fields)
 	}
 }
+
+func TestEchoedSecretsAreMasked(t *testing.T) {
+	redact := PluginConfig{Env: map[string]string{"KEY": "k&y/a+b== "}}.Redactor()
+	for _, echo := range []string{"k&y/a+b==", `k&y\/a+b==`, `k\u0026y/a+b\u003d\u003d`, `k\u0026y/a\u002Bb==`, "k%26y%2Fa%2Bb%3D%3D"} {
+		if got := redact("<" + echo + ">"); got != "<***>" {
+			t.Errorf("%s became %s", echo, got)
+		}
+	}
+}

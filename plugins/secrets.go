@@ -41,12 +41,8 @@ func (c PluginConfig) masked() (forms []string) {
 		}
 	}
 	for _, s := range secrets {
-		if len(s) < minSecretLen {
-			continue
-		}
-		quoted, _ := json.Marshal(s)
-		forms = append(forms, s, printable(s), url.QueryEscape(s), url.PathEscape(s),
-			string(quoted[1:len(quoted)-1]), base64.RawStdEncoding.EncodeToString([]byte(s)))
+		// Shells and HTTP headers drop the surrounding whitespace.
+		forms = slices.Concat(forms, encodings(s), encodings(strings.TrimSpace(s)))
 		for line := range strings.Lines(s) {
 			if line = strings.TrimSpace(line); len(line) >= minSecretLine {
 				forms = append(forms, line)
@@ -54,6 +50,37 @@ func (c PluginConfig) masked() (forms []string) {
 		}
 	}
 	return forms
+}
+
+// jsonDialects turn Go's JSON escaping into that of other common encoders.
+var jsonDialects = []*strings.Replacer{
+	strings.NewReplacer(`\u0026`, "&", `\u003c`, "<", `\u003e`, ">"),            // Python, JavaScript
+	strings.NewReplacer(`\u0026`, "&", `\u003c`, "<", `\u003e`, ">", "/", `\/`), // PHP
+	strings.NewReplacer("=", `\u003d`, "'", `\u0027`),                           // Gson
+	strings.NewReplacer("+", `\u002B`, "'", `\u0027`),                           // .NET
+}
+
+func encodings(secret string) []string {
+	if len(secret) < minSecretLen {
+		return nil
+	}
+	quoted, _ := json.Marshal(secret)
+	escaped := string(quoted[1 : len(quoted)-1])
+	forms := []string{secret, printable(secret), escaped, url.QueryEscape(secret), url.PathEscape(secret),
+		base64.RawStdEncoding.EncodeToString([]byte(secret))}
+	for _, dialect := range jsonDialects {
+		forms = append(forms, dialect.Replace(escaped))
+	}
+	return forms
+}
+
+// Redactor returns a function that masks the secrets of this configuration in a text.
+func (c PluginConfig) Redactor() func(string) string {
+	m := newMask(nil)
+	for _, form := range c.masked() {
+		m.hold(form)
+	}
+	return Identity{mask: m}.Redact
 }
 
 // Redact masks the secrets of the process that responded.

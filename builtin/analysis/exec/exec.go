@@ -48,6 +48,9 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	if err == nil {
 		_, err = cmd.Expand(values)
 	}
+	if err == nil {
+		_, err = cmd.Environment()
+	}
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
 	}

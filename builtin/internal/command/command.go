@@ -75,6 +75,19 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 	return args, err
 }
 
+// Environment returns the variables that the command inherits from the plugin.
+func (c Command) Environment() (map[string]string, error) {
+	// The socket directory marks descendants, which the host kills if the plugin dies.
+	env := map[string]string{"PLUGIN_UNIX_SOCKET_DIR": os.Getenv("PLUGIN_UNIX_SOCKET_DIR")}
+	for _, name := range c.Env {
+		var set bool
+		if env[name], set = os.LookupEnv(name); !set {
+			return nil, fmt.Errorf("command %s requires %s in the exec plugin's env setting", c.Name, name)
+		}
+	}
+	return env, nil
+}
+
 // A Result is the outcome of a command that exited by itself.
 type Result struct {
 	Code           int
@@ -104,13 +117,9 @@ func (c Command) Run(ctx context.Context, values map[string]string) (Result, err
 	if err != nil {
 		return Result{}, err
 	}
-	// The socket directory marks descendants, which the host kills if the plugin dies.
-	env := map[string]string{"PLUGIN_UNIX_SOCKET_DIR": os.Getenv("PLUGIN_UNIX_SOCKET_DIR")}
-	for _, name := range c.Env {
-		var set bool
-		if env[name], set = os.LookupEnv(name); !set {
-			return Result{}, fmt.Errorf("command %s requires %s in the exec plugin's env setting", c.Name, name)
-		}
+	env, err := c.Environment()
+	if err != nil {
+		return Result{}, err
 	}
 	for name, value := range values {
 		env["DONA_CHECK_"+strings.ToUpper(name)] = value

@@ -4,6 +4,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/plugintest"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 // judge runs the conformance suite.
@@ -63,5 +65,20 @@ func callPlugin(ctx context.Context, c pluginCall) (proto.Message, []string, err
 	for name, value := range c.env {
 		target = target.With(plugintest.Env(name, value))
 	}
-	return plugintest.Call(ctx, target, c.evaluate, c.check)
+	reply, log, err := plugintest.Call(ctx, target, c.evaluate, c.check)
+	delete(c.env, "DONA_PLUGIN_DIR") // not a secret
+	redact := plugins.PluginConfig{Env: c.env}.Redactor()
+	switch r := reply.(type) {
+	case *pluginv1.EvaluateReply:
+		r.Detail, r.Evidence = redact(r.Detail), []byte(redact(string(r.Evidence)))
+	case *pluginv1.CheckReply:
+		r.Detail = redact(r.Detail)
+	}
+	for i, line := range log {
+		log[i] = redact(line)
+	}
+	if err != nil {
+		err = errors.New(redact(err.Error()))
+	}
+	return reply, log, err
 }
