@@ -65,6 +65,13 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	if err := h.claim(ctx); err != nil {
 		return nil, err
 	}
+	// Checked first, so that a rejected request replaces no key.
+	id := "spiffe://" + c.TrustDomain + "/admin/" + req.Name
+	if revoked, err := identity.IsRevoked(ctx, h.store, id); err != nil {
+		return nil, err
+	} else if revoked {
+		return nil, fmt.Errorf("%s is revoked; choose another operator with --name", id)
+	}
 	replacedBy := ""
 	if req.NewAuthority {
 		replacedBy = InitActor

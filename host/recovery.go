@@ -62,7 +62,7 @@ func recoverOperator(ctx context.Context, c *config.Config, address, name string
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the running host did not issue %s: %w", id, err)
+		return nil, fmt.Errorf("the running host did not issue %s: %w; to recover as another operator, use --name", id, err)
 	}
 	o := &Operator{ID: id.String(), Expires: svid.Expires()}
 	if o.Cert, o.Key, err = svid.X509.Marshal(); err != nil {

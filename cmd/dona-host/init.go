@@ -203,6 +203,7 @@ func operator(dir string, req host.OperatorRequest, stdout, stderr io.Writer) er
 	}
 	if req.NewAuthority {
 		_, _ = fmt.Fprintln(stdout, "replaced the CA; issue a new SVID to every host, operator and workload, and copy the new CA key to all hosts that share the store")
+		_, _ = fmt.Fprintln(stdout, `API and bootstrap tokens stay valid; if the key was stolen, revoke those in "dona token list" and "dona svid token list"`)
 	}
 	_, _ = fmt.Fprintf(stdout, "%s contains the identity %s, valid until %s\n", filepath.Join(dir, adminFolder, req.Name), o.ID, o.Expires.UTC().Format(time.RFC3339))
 	return nil

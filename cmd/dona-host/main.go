@@ -172,7 +172,7 @@ func usage(w io.Writer) {
 		"  dona-host --config FILE\n"+
 		"  dona-host adopt --reason WHY accept a foreign Redis store while the host is stopped; takes the flags below\n"+
 		"  dona-host init DIR           set up a host with mTLS in DIR: CA, operator identity, configuration\n"+
-		"  dona-host operator DIR       issue a new operator identity while the host is stopped\n\n")
+		"  dona-host operator DIR       issue a new operator identity\n\n")
 	_, _ = fmt.Fprintf(w, "  --%-22s %s [DONA_CONFIG]\n", "config FILE", "YAML configuration file")
 	for _, s := range config.Settings() {
 		if s.Flag == "" {

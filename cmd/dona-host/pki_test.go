@@ -118,6 +118,16 @@ func TestIntermediateCA(t *testing.T) {
 	s.run("until dona svid ca retire --force; do sleep 1; done; dona services", 0, "")
 }
 
+func TestRevokedOperatorDoesNotReplaceTheCA(t *testing.T) {
+	s := newPKIShell(t)
+	s.run("dona-host init h", 0, "")
+	s.start()
+	s.run("dona svid revoke admin/bob", 0, "dona token list")
+	s.signal(syscall.SIGTERM)
+	s.run("dona-host operator h --new-authority --name bob", exitFailed, "--name")
+	s.run("dona-host operator h --name ann; cmp h/admin/{ann,operator}/bundle.pem", 0, "")
+}
+
 func TestExternalIdentities(t *testing.T) {
 	s := newPKIShell(t)
 	s.run(opensslPKI+"dona-host init h", 0, "")

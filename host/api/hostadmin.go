@@ -65,6 +65,9 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 	}
 	frozen, err := s.Sessions.Alarms(ctx)
 	for _, a := range frozen {
+		if a.Scope == session.WholePlane {
+			a.Scope = "all services"
+		}
 		h.Alarms = append(h.Alarms, fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
 			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held))
 	}

@@ -200,3 +200,13 @@ func revokesCertificate(r *statev1.Revocation, leaf *x509.Certificate) bool {
 func revokesToken(r *statev1.Revocation, token *statev1.Token) bool {
 	return inForce(r) || r != nil && token.GetCreatedMs() <= r.GetRevokedMs()
 }
+
+// IsRevoked reports whether a SPIFFE ID is revoked and has not been reinstated.
+func IsRevoked(ctx context.Context, st store.Store, spiffeID string) (revoked bool, err error) {
+	err = st.View(ctx, func(tx store.ReadTx) error {
+		r, err := loadRevocation(tx, spiffeID)
+		revoked = inForce(r)
+		return err
+	})
+	return revoked, err
+}

@@ -70,7 +70,8 @@ accepts connections, stop one and run "dona-host adopt" on its machine.
 					return err
 				}
 				return a.answer(h, func() []string {
-					return append([]string{"adopted the store with its current contents", ""}, a.style().Host(h)...)
+					return append([]string{"adopted the store with its current contents",
+						"warning: repeat every identity and token revocation that is newer than this data", ""}, a.style().Host(h)...)
 				})
 			})
 		},

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -28,6 +30,9 @@ All instances of a service share one identity, so revoking it deregisters all of
 					lines := []string{"revoked " + render.Clean(info.GetSpiffeId())}
 					if info.GetExpiresUnix() == 0 {
 						lines = append(lines, `note: no SVID is recorded for this ID; check its spelling against "dona svid list"`)
+					}
+					if strings.Contains(info.GetSpiffeId(), "/admin/") {
+						lines = append(lines, `warning: API tokens and identities that it created stay valid; review "dona token list" and "dona svid list"`)
 					}
 					return lines
 				})
