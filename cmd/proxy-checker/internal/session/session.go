@@ -340,6 +340,11 @@ func (s *Session) check(ctx context.Context, t *controlplanev1.CheckTask) *contr
 		if err != nil {
 			o.Result = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 		}
+		if o.Attempts == 1 && timeout < t.GetTimeout().AsDuration()/2 && o.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT {
+			o.Result, o.ErrorClass = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE, 0
+			o.Detail = "the task arrived too late for a full attempt: " + o.Detail
+			break
+		}
 		if o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS {
 			break
 		}
