@@ -322,7 +322,7 @@ func commandOf(words []string) (command, flags []string) {
 		case strings.HasPrefix(w, "-") && len(w) > 1:
 			name, _, given := strings.Cut(w, "=")
 			flags = append(flags, name)
-			if len(command) == 0 && !given && slices.Contains([]string{"--host", "--identity", "--timeout"}, name) {
+			if len(command) == 0 && !given && slices.Contains([]string{"--host", "--identity", "--timeout", "--ca-file"}, name) {
 				i++ // its value
 			}
 			in = in && len(command) == 0

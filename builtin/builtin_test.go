@@ -39,6 +39,8 @@ func startHostWith(t *testing.T, o plugins.Options) *plugins.Host {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	o.RunDir, o.Builtins = filepath.Join(dir, "r"), builtin.All()
+	// Restricted plugins run at a low priority and start slowly on a busy machine.
+	o.Limits = plugins.Limits{Handshake: time.Minute, Describe: time.Minute, Configure: time.Minute, FirstHealth: time.Minute}
 	h, err := plugins.New(o)
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -41,7 +43,7 @@ func TestSilence(t *testing.T) {
 	quickest := time.Hour
 	for round := range 3 {
 		id := fmt.Sprint("silent", round)
-		s, err := client.RegisterEndpoint(ctx)
+		s, err := client.RegisterEndpoint(ctx, grpc.WaitForReady(true))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -162,10 +162,11 @@ func TestRealServer(t *testing.T) {
 		{query: "vector(0)/0", want: "MISSING nan: the value is NaN"},
 		{query: "scalar(no_such_series)", want: "MISSING nan: the value is NaN"},
 		{query: "no_such_series", want: "MISSING no series"},
-		{query: "requests_total", want: "MISSING ambiguous 2"},
+		{query: "requests_total", want: "90"}, // both series exceed the bound of 0
+		{query: "requests_total - 50", want: "MISSING ambiguous 2"},
 		{query: `"text"`, want: "MISSING type: the result is a string"},
 		{query: "latency_seconds[1m]", want: "MISSING type: the result is a matrix"},
-		{query: "latency_seconds{", want: "MISSING unreachable: the server returned 400: bad_data"},
+		{query: "latency_seconds{", want: "MISSING invalid query: the server returned 400: bad_data"},
 
 		// The paired form: no error series is a rate of 0, no traffic is nothing.
 		{config: ratio(`sum(requests_total{code="500"})`, "sum(requests_total)", 50), want: "0.1"},
@@ -175,7 +176,7 @@ func TestRealServer(t *testing.T) {
 		{config: ratio(`sum(requests_total{code="500"})`, "no_such_series", 0), want: "MISSING denominator: no series"},
 		{config: ratio("requests_total", "sum(requests_total)", 0), want: "MISSING numerator: ambiguous 2"},
 		{config: ratio("vector(0)/0", "sum(requests_total)", 0), want: "MISSING nan"},
-		{config: ratio("latency_seconds{", "sum(requests_total)", 0), want: "MISSING numerator: unreachable"},
+		{config: ratio("latency_seconds{", "sum(requests_total)", 0), want: "MISSING numerator: invalid query"},
 	} {
 		q := &donav1.AnalysisQuery{PrometheusUrl: base, Query: c.query}
 		if c.config != nil {
