@@ -68,6 +68,7 @@ func openRunDir(parent string) (*runDir, error) {
 	if err := private(parent); err != nil {
 		return nil, err
 	}
+	defer lockParent(parent)()
 	sweepRunDirs(parent)
 	path, err := makeRunDir(parent)
 	if err != nil {
@@ -92,6 +93,21 @@ func makeRunDir(parent string) (path string, err error) {
 		}
 	}
 	return "", err
+}
+
+// lockParent keeps one host from sweeping a directory that another has just created.
+// It gives up after a while, so that a frozen host cannot block the others.
+func lockParent(parent string) (unlock func()) {
+	f, err := os.Open(parent)
+	if err != nil {
+		return func() {}
+	}
+	for deadline := time.Now().Add(2 * time.Second); time.Now().Before(deadline); <-time.After(5 * time.Millisecond) {
+		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
+			break
+		}
+	}
+	return func() { _ = f.Close() }
 }
 
 func (d *runDir) close() {
