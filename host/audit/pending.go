@@ -54,7 +54,7 @@ func (l *Log) Pending(tx store.ReadTx, chain, host string) (*Pending, error) {
 	p := &Pending{log: l, chain: chain, host: host, stored: version != 0 || err != nil}
 	if p.stored && (err != nil || len(record.Counts) == 0 || slices.ContainsFunc(record.Counts, invalidRow)) {
 		p.counts.Gap(gapCorrupt, 1)
-		return p, nil
+		return p, nil //nolint:nilerr // a corrupt record is reported as a gap
 	}
 	p.firstMS, p.lastMS = record.FirstMs, record.LastMs
 	p.counts.rows = make(map[string]*statev1.PendingCount, len(record.Counts))

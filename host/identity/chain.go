@@ -99,7 +99,7 @@ func (i *Issuer) bundleFor(v *view, leaf *Leaf) ([]byte, error) {
 		return nil, refusal.New(refusal.Precondition, "this host does not issue identities, because its CA is not in its trust bundle; get the identity from your own PKI, or set identity.ca_cert to an intermediate CA from it")
 	}
 	if verifyChain(host.Certificates, v.bundle, i.o.Wall()) != nil { // the caller must be able to verify the host
-		return certsPEM(appendNew(trusted.X509Authorities(), v.bundle...)), nil
+		return certsPEM(appendNew(trusted.X509Authorities(), v.bundle...)), nil //nolint:nilerr // the error only selects the bundle
 	}
 	return certsPEM(v.bundle), nil
 }

@@ -101,7 +101,7 @@ func (g *gateFlags) selectGate(r *donav1.StartRolloutRequest, limit float64, war
 		}
 	case g.gate == thresholdGate && g.set.Changed("gate"):
 		return usage("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
-	case g.set.Changed("max-error"):
+	case g.set.Changed("max-error") && limit > 0: // a sequential test cannot use 0, so that selects config.limit
 		if own := r.Analysis[i].GetConfig().GetFields()["limit"]; own.GetNumberValue() > limit {
 			fmt.Fprintf(warnings, "dona: warning: check %s sets config.limit to %g; using the stricter --max-error %g\n", limits.Quote(r.Analysis[i].GetName()), own.GetNumberValue(), limit)
 			delete(r.Analysis[i].Config.Fields, "limit")
