@@ -26,7 +26,7 @@ TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
 # The race detector is CPU-bound, and injected outages must not outlast real leases.
-race: CONCURRENCY := -parallel 3
+race race-quick: CONCURRENCY := -parallel 3
 faults: CONCURRENCY :=
 
 # Packages whose tests all build and start programs. make test leaves them out.
@@ -37,11 +37,14 @@ FAULT_PKGS := ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./hos
   ./host/rollout/... ./host/delivery/... ./host/pool/... ./plugins/... ./builtin/... \
   ./cmd/dona/internal/scaffold ./examples/plugins ./examples/egress
 
+# Packages that share state between goroutines on the request and storage paths.
+RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
+  ./host/store/{embedded,redis} ./plugins ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
+  ./sdk/{dona/internal,internal}/... ./sdk/{worker,plugin} ./cmd/dona/internal/{proxy,register} \
+  ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
+
 # Packages that test separately built programs, which the race detector does not see.
 PROGRAM_PKGS := $(LONG_PKGS) ./cmd/dona/internal/e2e ./cmd/dona/internal/scaffold
-
-# Packages whose long tests neither make race nor make faults runs in full.
-PLAIN_PKGS := ./cmd/dona/internal/e2e ./cmd/proxy-gateway/internal/forward ./sdk/attest ./sdk/dona/match ./sdk/worker
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
@@ -80,6 +83,10 @@ test-long: tools ## run the quick and the long tests; PKGS selects packages
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(call except,./proto/... $(PROGRAM_PKGS)))
+
+.PHONY: race-quick
+race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler
+	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(RACE_PKGS)
 
 .PHONY: faults
 faults: tools ## run the fault injection tests; REPEAT=1 runs more rounds
