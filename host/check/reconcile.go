@@ -160,7 +160,7 @@ func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []Target, 
 	return cmp.Or(each(changed, update), each(removed, remove))
 }
 
-// reconcileTarget makes a target's task, keeps it, or begins it anew: for another
+// reconcileTarget creates, keeps or resets the task of a target: for another
 // registration altogether, and for another probe with what was found out so far,
 // until the new one says something else.
 func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t Target, old *statev1.Check, now int64, all bool) error {

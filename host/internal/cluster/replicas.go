@@ -14,9 +14,8 @@ import (
 // replicasKey is the record of how many replicas hard writes wait for.
 const replicasKey = adoptedPrefix + "replicas"
 
-// RecordReplicas writes the audit entry of a change of store.redis.replicas: whoever
-// lowers it gives up some of what hard writes are worth. The first host that starts
-// with another number than the last one that said so writes it.
+// RecordReplicas audits a change of store.redis.replicas, because lowering it weakens
+// durability. The first host that starts with a different value writes the entry.
 func (n *Node) RecordReplicas(ctx context.Context) error {
 	if !n.o.Shared {
 		return nil
