@@ -94,7 +94,7 @@ func TestFlappingService(t *testing.T) {
 	}
 	flap.Go(func() {
 		for n := uint32(0); time.Now().Before(over); n++ {
-			if err := set("web", n%100); err != nil {
+			if err := set("web", 1+n%99); err != nil { // 0 is a kill switch, which is never coalesced
 				t.Errorf("a flag: %v", err)
 				return
 			}

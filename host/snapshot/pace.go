@@ -68,10 +68,11 @@ func (p *pace) observe(version uint64, now time.Time) {
 }
 
 // flushAt shortens a wait until the end of the window to the end of the burst, after
-// which there is nothing left to coalesce.
+// which there is nothing left to coalesce. Removals that skipped the wait count against
+// the limit, so a flapping service does not get both allowances.
 func (p *pace) flushAt(windowEnd time.Time) time.Time {
 	b := &p.burst
-	if b.gaps == 0 || b.flushes >= burstFlushes {
+	if b.gaps == 0 || b.flushes+p.early >= burstFlushes {
 		return windowEnd
 	}
 	silence := max(p.rule.First/2, burstGaps*b.last.Sub(b.first)/time.Duration(b.gaps))
