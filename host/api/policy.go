@@ -166,6 +166,7 @@ var Policy = map[string]Rule{
 	controlplanev1.PoolAdmin_ImportProxies_FullMethodName:      imported(),
 	controlplanev1.PoolAdmin_ListProxies_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(Viewer),
+	controlplanev1.PoolAdmin_UpdateProxy_FullMethodName:        admin(),
 	controlplanev1.PoolAdmin_BeginDrain_FullMethodName:         admin(),
 	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
 	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),

@@ -36,6 +36,9 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 		if err != nil {
 			return err
 		}
+		if !req.AcceptBans {
+			omitBans(v.snapshot)
+		}
 		if last == nil || v.pending || !bytes.Equal(last.Checksum, v.snapshot.Checksum) || !time.Now().Before(refresh) {
 			refresh = time.Now().Add(refreshAfter(v.validity))
 			if err := p.issue(ctx, req.WorkerId, req.SessionId, stream, v); err != nil {

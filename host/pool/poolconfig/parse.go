@@ -2,7 +2,6 @@ package poolconfig
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -51,6 +50,8 @@ type parser struct {
 	config *Config
 	refs   []later        // judged when all upstreams are known
 	ttls   []strict.Value // of each upstream: judged when the allocation is known
+
+	rangePorts int // ports in the ranges read so far
 }
 
 // later is a value that only the whole document shows to be right.
@@ -127,7 +128,11 @@ func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 		"labels":           func(v strict.Value) { u.Labels = labels(v) },
 		"allowAddresses":   func(v strict.Value) { u.AllowAddresses = classes(v) },
 		"check":            func(v strict.Value) { check(v, &u.Check) },
+		"shared":           func(v strict.Value) { v.Bool(&u.Shared) },
 	}, "name", "protocol", "source")
+	if u.Shared && u.ExtractReserve > 0 {
+		v.Refuse("cannot combine shared with extractReserve: shared proxies cannot be extracted")
+	}
 	p.ttls = append(p.ttls, ttl)
 	for _, l := range static {
 		if err := l.entry.Check(u.AllowAddresses...); err != nil {
@@ -206,7 +211,7 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 	v.Fields(strict.Fields{
 		"name":           func(v strict.Value) { unique(v, &r.Name, taken) },
 		"enabled":        func(v strict.Value) { v.Bool(&r.Enabled) },
-		"match":          func(v strict.Value) { r.Match = match(v) },
+		"match":          func(v strict.Value) { r.Match = p.match(v) },
 		"upstreams":      func(v strict.Value) { r.Upstreams = p.upstreamRefs(v) },
 		"strategy":       func(v strict.Value) { v.String(&r.Strategy, limits.Name) },
 		"strategyConfig": func(v strict.Value) { r.StrategyConfig = pluginConfig(v) },
@@ -222,7 +227,8 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 			}
 		},
 		"stickiness":   func(v strict.Value) { r.Stickiness = stickiness(v) },
-		"targetPolicy": func(v strict.Value) { r.TargetPolicy = targetPolicy(v) },
+		"targetPolicy": func(v strict.Value) { r.TargetPolicy = p.targetPolicy(v) },
+		"ban":          func(v strict.Value) { r.Ban = ban(v) },
 		"check": func(v strict.Value) {
 			v.Fields(strict.Fields{"targets": func(v strict.Value) { r.Targets = targets(v) }})
 		},
@@ -264,10 +270,10 @@ func (p *parser) upstreamRefs(v strict.Value) (refs []Ref) {
 	return refs
 }
 
-func match(v strict.Value) (m Match) {
+func (p *parser) match(v strict.Value) (m Match) {
 	v.Fields(strict.Fields{
 		"hosts":   func(v strict.Value) { m.Hosts = list(v, hostPattern) },
-		"ports":   func(v strict.Value) { m.Ports = numbers(v, MaxMatches, 1, math.MaxUint16) },
+		"ports":   func(v strict.Value) { m.Ports = p.ports(v) },
 		"clients": func(v strict.Value) { m.Clients = list(v, limits.ID) },
 		"methods": func(v strict.Value) { m.Methods = list(v, method) },
 	})
@@ -287,11 +293,24 @@ func stickiness(v strict.Value) (s Stickiness) {
 	return s
 }
 
-func targetPolicy(v strict.Value) (t TargetPolicy) {
+func ban(v strict.Value) (b Ban) {
+	v.Fields(strict.Fields{
+		"statuses": func(v strict.Value) {
+			b.Statuses = numbers(v, MaxStatuses, 400, 599)
+			if len(b.Statuses) == 0 || slices.Contains(b.Statuses, 407) {
+				v.Refuse("must list statuses from 400 to 599 other than 407, which always counts as a proxy failure")
+			}
+		},
+		"duration": func(v strict.Value) { v.Duration(&b.Duration, Least, Most) },
+	}, "statuses")
+	return b
+}
+
+func (p *parser) targetPolicy(v strict.Value) (t TargetPolicy) {
 	v.Fields(strict.Fields{
 		"allowHosts":   func(v strict.Value) { t.AllowHosts = list(v, hostPattern) },
 		"denyHosts":    func(v strict.Value) { t.DenyHosts = list(v, hostPattern) },
-		"allowPorts":   func(v strict.Value) { t.AllowPorts = numbers(v, MaxMatches, 1, math.MaxUint16) },
+		"allowPorts":   func(v strict.Value) { t.AllowPorts = p.ports(v) },
 		"allowCIDRs":   func(v strict.Value) { t.AllowCIDRs = list(v, cidr) },
 		"denyCIDRs":    func(v strict.Value) { t.DenyCIDRs = list(v, cidr) },
 		"allowPrivate": func(v strict.Value) { v.Bool(&t.AllowPrivate) },

@@ -38,6 +38,11 @@ func source(v strict.Value) (s Source, static []listed) {
 				s.Type, known = types[i], true
 			}
 		},
+		"mode": func(v strict.Value) {
+			if i := v.Enum(string(Sync), string(Accumulate)); i >= 0 {
+				s.Mode = []SourceMode{Sync, Accumulate}[i]
+			}
+		},
 		"proxies": keep("proxies", func(v strict.Value) { s.Proxies, static = proxies(v) }),
 		"path":    keep("path", func(v strict.Value) { v.String(&s.Path, listPath) }),
 		"url":     keep("url", func(v strict.Value) { v.String(&s.URL, webURL) }),
