@@ -3,6 +3,7 @@ package poolconfig
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -66,6 +67,7 @@ func (p *parser) document(root strict.Value) {
 	routings := map[string]bool{}
 	root.Fields(strict.Fields{
 		"cluster": func(v strict.Value) {
+			v.NotEmpty("environment")
 			v.Fields(strict.Fields{
 				"id":          func(v strict.Value) { v.String(&c.Cluster.ID, limits.Name) },
 				"environment": func(v strict.Value) { v.String(&c.Cluster.Environment, limits.Name) },
@@ -112,6 +114,7 @@ func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 	}
 	ttl := v
 	var static []listed
+	v.NotEmpty("secretRef")
 	v.Fields(strict.Fields{
 		"name":    func(v strict.Value) { unique(v, &u.Name, taken) },
 		"enabled": func(v strict.Value) { v.Bool(&u.Enabled) },
@@ -208,6 +211,7 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 		OnUnavailable: controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, Resolve: controlplanev1.Resolve_RESOLVE_REMOTE,
 	}
 	var wait *strict.Value
+	v.NotEmpty("match", "targetPolicy", "resolve")
 	v.Fields(strict.Fields{
 		"name":           func(v strict.Value) { unique(v, &r.Name, taken) },
 		"enabled":        func(v strict.Value) { v.Bool(&r.Enabled) },
@@ -271,11 +275,12 @@ func (p *parser) upstreamRefs(v strict.Value) (refs []Ref) {
 }
 
 func (p *parser) match(v strict.Value) (m Match) {
+	v.NotEmpty("hosts", "ports", "clients", "methods")
 	v.Fields(strict.Fields{
-		"hosts":   func(v strict.Value) { m.Hosts = list(v, hostPattern) },
+		"hosts":   func(v strict.Value) { m.Hosts = foldedList(v, strings.ToLower, hostPattern) },
 		"ports":   func(v strict.Value) { m.Ports = p.ports(v) },
 		"clients": func(v strict.Value) { m.Clients = list(v, limits.ID) },
-		"methods": func(v strict.Value) { m.Methods = list(v, method) },
+		"methods": func(v strict.Value) { m.Methods = foldedList(v, strings.ToUpper, method) },
 	})
 	return m
 }
@@ -307,9 +312,10 @@ func ban(v strict.Value) (b Ban) {
 }
 
 func (p *parser) targetPolicy(v strict.Value) (t TargetPolicy) {
+	v.NotEmpty("allowHosts", "denyHosts", "allowPorts", "allowCIDRs", "denyCIDRs")
 	v.Fields(strict.Fields{
-		"allowHosts":   func(v strict.Value) { t.AllowHosts = list(v, hostPattern) },
-		"denyHosts":    func(v strict.Value) { t.DenyHosts = list(v, hostPattern) },
+		"allowHosts":   func(v strict.Value) { t.AllowHosts = foldedList(v, strings.ToLower, hostPattern) },
+		"denyHosts":    func(v strict.Value) { t.DenyHosts = foldedList(v, strings.ToLower, hostPattern) },
 		"allowPorts":   func(v strict.Value) { t.AllowPorts = p.ports(v) },
 		"allowCIDRs":   func(v strict.Value) { t.AllowCIDRs = list(v, cidr) },
 		"denyCIDRs":    func(v strict.Value) { t.DenyCIDRs = list(v, cidr) },
@@ -355,11 +361,16 @@ func (p *parser) allocation(v strict.Value) {
 }
 
 // list reads texts that differ.
-func list(v strict.Value, check func(string) error) (all []string) {
+func list(v strict.Value, check func(string) error) []string {
+	return foldedList(v, func(s string) string { return s }, check)
+}
+
+// foldedList is list for case-insensitive values, which fold normalizes.
+func foldedList(v strict.Value, fold func(string) string, check func(string) error) (all []string) {
 	v.Items(MaxMatches, func(_ int, v strict.Value) {
 		var s string
-		v.String(&s, check)
-		if s != "" && slices.Contains(all, s) {
+		v.String(&s, func(s string) error { return check(fold(s)) })
+		if s = fold(s); s != "" && slices.Contains(all, s) {
 			v.Refuse("must be unique, got %s twice", limits.Quote(s))
 			return
 		}

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -35,6 +36,21 @@ type Entry struct {
 	Port       uint16
 	Credential secret.Credential // zero: the line has none
 	Line       int               // from 1; 0 outside a list
+
+	Expires time.Time // zero if the list specifies none
+	// SharedLogin is set if another entry differs from this one only in its password, as
+	// with vendors that select the session there. The password is then part of its identity.
+	SharedLogin bool
+
+	labels *map[string]string // a pointer keeps Entry comparable
+}
+
+// Labels returns the labels that the list specifies for the proxy. Do not modify them.
+func (e Entry) Labels() map[string]string {
+	if e.labels == nil {
+		return nil
+	}
+	return *e.labels
 }
 
 // Address is host:port.

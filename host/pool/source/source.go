@@ -48,6 +48,7 @@ type Options struct {
 	Now     func() time.Time    // nil = time.Now
 	Report  func(Status)        // of reads that fail and of those that work again; may be nil
 	Changed func(string, *List) // an upstream's list was read; from that source's goroutine
+	Secrets *secret.Resolver    // for the request headers of http sources
 }
 
 // reader reads one source.

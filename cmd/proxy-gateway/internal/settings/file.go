@@ -37,10 +37,12 @@ func readFile(name string) (*file, error) {
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"gateway": func(v strict.Value) {
+			v.NotEmpty("clients")
 			v.Fields(strict.Fields{
 				"listen":  func(v strict.Value) { v.String(&f.listen, nil) },
 				"anybody": func(v strict.Value) { v.Bool(&f.anybody) },
 				"upstreams": func(v strict.Value) {
+					v.NotEmpty("ca")
 					v.Fields(strict.Fields{"ca": startup.Path(name, &f.roots), "allow": f.readClasses})
 				},
 				"clients": func(v strict.Value) { f.readClients(name, v) },
