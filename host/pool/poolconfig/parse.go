@@ -128,7 +128,7 @@ func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 		"capacityPerProxy": func(v strict.Value) { v.Uint(&u.CapacityPerProxy, 1, MaxCapacity) },
 		"extractReserve":   func(v strict.Value) { v.Uint(&u.ExtractReserve, 0, MaxReserve) },
 		"ttl":              func(v strict.Value) { ttl = v; v.Duration(&u.TTL, Least, Most) },
-		"labels":           func(v strict.Value) { u.Labels = labels(v) },
+		"labels":           func(v strict.Value) { u.Labels = stringMap(v, limits.Labels, limits.Label) },
 		"allowAddresses":   func(v strict.Value) { u.AllowAddresses = classes(v) },
 		"check":            func(v strict.Value) { check(v, &u.Check) },
 		"shared":           func(v strict.Value) { v.Bool(&u.Shared) },
@@ -157,19 +157,6 @@ func classes(v strict.Value) (all []target.Class) {
 		}
 	})
 	return all
-}
-
-func labels(v strict.Value) map[string]string {
-	m := map[string]string{}
-	v.Entries(limits.Labels, func(key string, v strict.Value) {
-		var value string
-		v.String(&value, func(s string) error { return limits.Label(key, s) })
-		m[key] = value
-	})
-	if len(m) == 0 {
-		return nil
-	}
-	return m
 }
 
 func check(v strict.Value, c *Check) {

@@ -113,8 +113,8 @@ type Format string
 
 // The formats of lists.
 const (
-	Lines Format = "lines" // one proxy a line
-	JSON  Format = "json"  // an array of strings, each as a line would be
+	Lines Format = "lines" // text or JSON, detected
+	JSON  Format = "json"  // JSON only
 )
 
 // Source of an upstream's proxies.
@@ -126,6 +126,15 @@ type Source struct {
 	Format   Format
 	Interval time.Duration // between two reads
 	Mode     SourceMode    // empty = the default of the type
+
+	// The layout of a list; see proxylist.Options.
+	Template string
+	Items    string
+	Fields   map[string]string
+	Timezone string // see Zone
+
+	Headers    map[string]string // http; secret references by header name
+	Pagination Pagination        // http
 }
 
 // Check says how the proxies of an upstream are checked.

@@ -78,6 +78,13 @@ type sourceDoc struct {
 	URL      string     `yaml:"url,omitempty"`
 	Format   string     `yaml:"format,omitempty"`
 	Interval string     `yaml:"interval,omitempty"`
+
+	Template   string            `yaml:"template,omitempty"`
+	Items      string            `yaml:"items,omitempty"`
+	Fields     map[string]string `yaml:"fields,omitempty"`
+	Timezone   string            `yaml:"timezone,omitempty"`
+	Headers    map[string]string `yaml:"headers,omitempty"`
+	Pagination Pagination        `yaml:"pagination,omitempty"`
 }
 
 type checkDoc struct {
@@ -166,6 +173,8 @@ func upstreamDocOf(u Upstream) upstreamDoc {
 		Source: sourceDoc{
 			Type: string(u.Source.Type), Mode: u.Source.Mode, Path: u.Source.Path, URL: u.Source.URL,
 			Interval: unless(u.Source.Interval, DefaultSourceEvery),
+			Template: u.Source.Template, Items: u.Source.Items, Fields: u.Source.Fields, Timezone: u.Source.Timezone,
+			Headers: u.Source.Headers, Pagination: u.Source.Pagination,
 		},
 	}
 	if u.Source.Type == Static {

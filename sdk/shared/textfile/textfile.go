@@ -101,3 +101,13 @@ func StripComment(line string) string {
 	}
 	return Trim(line)
 }
+
+// TrimBlankLines removes the final line break and any blank lines after it. It keeps the
+// whitespace of the last line, which may be part of a password.
+func TrimBlankLines(s string) string {
+	end := len(strings.TrimRightFunc(s, IsSpace))
+	if i := strings.IndexAny(s[end:], "\r\n"); i >= 0 {
+		return s[:end+i]
+	}
+	return s
+}
