@@ -26,6 +26,7 @@ const (
 	te
 	proxyAuthorization
 	proxyConnection
+	upgrade
 )
 
 // field is one line of a head.
@@ -105,7 +106,7 @@ func kindOf(name []byte) kind {
 		}
 	case 7:
 		if is(name, "upgrade") {
-			return hop
+			return upgrade
 		}
 	case 10:
 		if is(name, "connection") {
@@ -117,6 +118,10 @@ func kindOf(name []byte) kind {
 	case 14:
 		if is(name, "content-length") {
 			return contentLength
+		}
+	case 15:
+		if is(name, "dodona-proxy-id") {
+			return hop
 		}
 	case 16:
 		if is(name, "proxy-connection") {
@@ -208,6 +213,18 @@ func (h *head) connections() error {
 		return malformed("Connection lists more than %d fields", maxNamed)
 	}
 	return nil
+}
+
+const webSocketUpgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
+
+// namesWebSocket reports whether an Upgrade field lists the WebSocket protocol.
+func (h *head) namesWebSocket() (found bool) {
+	for i := range h.fields {
+		if f := &h.fields[i]; f.kind == upgrade {
+			elements(f.value, func(one []byte) { found = found || is(one, "websocket") })
+		}
+	}
+	return found
 }
 
 // Persistent reports whether the connection may be used for another message.

@@ -19,6 +19,8 @@ type Request struct {
 	Continue bool          // the client may wait for 100 before it sends the body
 	trailers bool          // the client reads trailers
 	Login    []byte        // the value of Proxy-Authorization, nil for none
+
+	WebSocket bool // an upgrade to WebSocket, the only one that is forwarded
 }
 
 // ErrVersion is another version of HTTP than 1.0 and 1.1.
@@ -30,7 +32,7 @@ var ErrVersion = malformed("the request is not HTTP/1.0 or HTTP/1.1")
 // them the connection is of no use.
 func (b *Reader) ReadRequest(q *Request) error {
 	*q = Request{head: head{fields: q.fields[:0], named: q.named[:0]}} // nothing of the one before, also after an error
-	text, err := b.head(true)
+	text, err := b.head(false)
 	if err != nil {
 		return err
 	}
@@ -65,8 +67,8 @@ func (q *Request) parse(text []byte) error {
 	if err := q.framing(0, false); err != nil {
 		return err
 	}
-	if q.Connect && (q.sized || q.Length != 0) {
-		return malformed("CONNECT must not have Content-Length or Transfer-Encoding")
+	if q.Connect && q.Length != 0 {
+		return malformed("CONNECT must not have a body")
 	}
 	return q.meaning()
 }
@@ -156,7 +158,17 @@ func (q *Request) meaning() error {
 		return malformed("missing Host header")
 	}
 	q.Continue = q.Continue && q.Length != 0
+	q.WebSocket = q.isNamed([]byte("upgrade")) && q.Method == "GET" && q.Minor >= 1 && q.Length == 0 && q.namesWebSocket()
 	return nil
+}
+
+// Idempotent reports whether the method allows an automatic retry.
+func (q *Request) Idempotent() bool {
+	switch q.Method {
+	case "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE":
+		return true
+	}
+	return false
 }
 
 // Onward says how a request is sent on.
@@ -199,6 +211,9 @@ func (q *Request) Append(to []byte, o Onward) []byte {
 		to = append(to, "Transfer-Encoding: chunked\r\n"...)
 	case q.sized:
 		to = append(strconv.AppendInt(append(to, "Content-Length: "...), q.Length, 10), "\r\n"...)
+	}
+	if q.WebSocket {
+		to = append(to, webSocketUpgrade...)
 	}
 	if q.trailers {
 		to = append(to, "TE: trailers\r\nConnection: TE\r\n"...)
