@@ -37,6 +37,9 @@ type Outcome struct {
 	Status     int // of HTTP; what is none, as the reply of a SOCKS5 proxy, is left out
 	TargetHost string
 	At         time.Time // zero = now
+
+	Verdict    controlplanev1.Outcome_Verdict // of outlier detection, if the worker has it
+	EjectedFor time.Duration                  // with VERDICT_EJECTED and VERDICT_BANNED
 }
 
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
@@ -242,6 +245,7 @@ func (s *session) newBatch(sequence uint64, list []Outcome) *controlplanev1.Outc
 			ProxyId: o.ProxyID, Routing: o.Routing, Stage: o.Stage, Success: o.Success, ErrorClass: o.Class,
 			LatencyMs: uint32(min(max(0, o.Latency.Milliseconds()), math.MaxUint32)), Status: httpStatus(o.Status),
 			UnixMs: o.At.UnixMilli(), TargetHost: text(o.TargetHost, maxHostName),
+			Verdict: o.Verdict, EjectedMs: uint32(min(max(0, o.EjectedFor.Milliseconds()), math.MaxUint32)),
 		})
 	}
 	return b
