@@ -60,10 +60,16 @@ type rule struct {
 	worker.Routing
 	match   func(*worker.Request) bool // nil = all
 	proxies []*proxy
+	turn    *atomic.Int64 // for round-robin; nil = the first proxy with capacity
 }
 
 func (r *rule) pick(tried []string) forward.Lease {
-	for _, p := range r.proxies {
+	first := 0
+	if r.turn != nil {
+		first = int(r.turn.Add(1) - 1)
+	}
+	for i := range r.proxies {
+		p := r.proxies[(first+i)%len(r.proxies)]
 		if slices.Contains(tried, p.id) {
 			continue
 		}
@@ -138,17 +144,29 @@ func (v *routes) Route(q *worker.Request) (*worker.Routing, bool) {
 	return nil, true
 }
 
-func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string) forward.Lease {
+func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string) (forward.Lease, bool) {
 	rules := v.rules.Load()
 	if rules == nil {
-		return nil
+		return nil, false
 	}
 	for _, r := range *rules {
 		if r.Name == routing.Name {
-			return r.pick(tried)
+			l := r.pick(tried)
+			return l, l == nil && slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !slices.Contains(tried, p.id) })
 		}
 	}
-	return nil
+	return nil, false
+}
+
+func (v *routes) Proxies(routing *worker.Routing) (ids []string) {
+	for _, r := range *v.rules.Load() {
+		for _, p := range r.proxies {
+			if r.Name == routing.Name {
+				ids = append(ids, p.id)
+			}
+		}
+	}
+	return ids
 }
 
 func (v *routes) PickProxy(routing *worker.Routing, id string) (forward.Lease, bool) {

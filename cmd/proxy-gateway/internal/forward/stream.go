@@ -33,6 +33,7 @@ type stream struct {
 	writeLimit      time.Duration
 	small           []byte // of a tunnel's side that is no plain TCP
 	bulk            bool   // much came through it
+	written         int64  // bytes, for the access log
 	aborted         atomic.Bool
 }
 
@@ -104,14 +105,17 @@ func (s *stream) Read(p []byte) (int, error) {
 	return s.Conn.Read(p)
 }
 
-func (s *stream) Write(p []byte) (int, error) {
+func (s *stream) Write(p []byte) (n int, err error) {
 	if err := due(&s.writeBy, s.writeLimit, s.SetWriteDeadline); err != nil {
 		return 0, err
 	}
 	if s.quick != nil {
-		return s.quick.write(p)
+		n, err = s.quick.write(p)
+	} else {
+		n, err = s.Conn.Write(p)
 	}
-	return s.Conn.Write(p)
+	s.written += int64(n)
+	return n, err
 }
 
 // noDeadline is none.
@@ -167,6 +171,7 @@ func (s *stream) ReadFrom(r io.Reader) (int64, error) {
 		part := io.LimitedReader{R: from.plain, N: min(left, piece)}
 		n, err := s.plain.ReadFrom(&part)
 		sum, left = sum+n, left-n
+		s.written += n
 		switch {
 		case err == nil && part.N > 0:
 			return sum, nil // the end
@@ -250,4 +255,15 @@ func (s *stream) quiet() bool {
 	quiet := false
 	err = raw.Control(func(fd uintptr) { quiet = nothingToRead(int(fd)) })
 	return err == nil && quiet
+}
+
+// staysQuiet waits until a deadline and reports whether the connection stayed open and idle.
+func (s *stream) staysQuiet(until time.Time) bool {
+	s.readBy = until
+	if s.SetReadDeadline(until) != nil {
+		return false
+	}
+	_, err := s.Conn.Read(make([]byte, 1))
+	s.readBy = noDeadline
+	return errors.Is(err, os.ErrDeadlineExceeded) && s.SetReadDeadline(noDeadline) == nil
 }

@@ -26,26 +26,48 @@ func (c *client) tunnel() bool {
 	if no != nil {
 		return c.answer(no)
 	}
-	if w.lease != nil {
-		w.lease.Observe(time.Since(w.began), true)
-	}
+	c.settle(w)
+	c.status = 200
 	c.s.Stats.Led[200].Add(1)
-	_, err := io.WriteString(c.conn, "HTTP/1.1 200 Connection established\r\n\r\n")
-	// What the client sent with its CONNECT is the tunnel's.
-	if early := c.r.Buffered(); err == nil && len(early) > 0 {
-		if _, err = w.conn.Write(early); err != nil {
-			c.report(w, controlplanev1.Outcome_STAGE_TUNNEL, fault.Class(err), 0)
+	c.w.Append(func(to []byte) []byte {
+		if c.socks {
+			return append(to, socksReply(replySucceeded)...)
 		}
+		return append(wire.AppendProxyID(append(to, "HTTP/1.1 200 Connection established\r\n"...), c.proxyID), "\r\n"...)
+	})
+	c.startTunnel(w)
+	return false
+}
+
+// endTunnel reports a tunnel and releases its proxy.
+func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
+	_ = w.conn.Close()
+	if w.lease != nil {
+		c.s.Report(c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0))
+	}
+	c.sent, c.problem = w.conn.written, tokens[class]
+	c.logAccess()
+	c.done(w)
+}
+
+// startTunnel sends the pending response and hands the client and w over to a tunnel.
+func (c *client) startTunnel(w *way) {
+	if c.w.Flush() != nil {
+		c.endTunnel(w, 0)
+		return
+	}
+	// What the client sent with its CONNECT is the tunnel's.
+	if early := c.r.Buffered(); len(early) > 0 {
 		c.s.Stats.Up.Add(int64(len(early)))
+		if _, err := w.conn.Write(early); err != nil {
+			c.endTunnel(w, fault.Class(err))
+			return
+		}
 	}
-	if err != nil {
-		_ = w.conn.Close()
-		c.done(w)
-		return false
-	}
+	c.attempts = attempts{count: c.count} // a long tunnel must not retain its snapshot
 	c.r.Release()
 	c.w.Release()
-	c.q, c.p = wire.Request{Target: c.q.Target}, wire.Response{}
+	c.q, c.p = wire.Request{Method: c.q.Method, Target: c.q.Target}, wire.Response{}
 	t := &tunnel{c: c, w: w}
 	t.open.Store(2)
 	c.s.Stats.Tunnels.Add(1)
@@ -55,7 +77,6 @@ func (c *client) tunnel() bool {
 	c.handed.Store(true)
 	go t.upstream()
 	go t.downstream()
-	return false
 }
 
 var errIdle = errors.New("idle timeout")
@@ -97,9 +118,7 @@ func (t *tunnel) ended(upstreams bool, err error) {
 	if t.total != nil {
 		t.total.Stop()
 	}
-	_ = t.w.conn.Close()
-	t.c.report(t.w, controlplanev1.Outcome_STAGE_TUNNEL, controlplanev1.ErrorClass(t.failed.Load()), 0)
-	t.c.done(t.w)
+	t.c.endTunnel(t.w, controlplanev1.ErrorClass(t.failed.Load()))
 	t.c.s.Stats.Tunnels.Add(-1)
 	t.c.end()
 }
@@ -201,6 +220,7 @@ func (t *tunnel) splice(from, to *stream, p *patience, count *atomic.Int64) (end
 		if n > 0 {
 			t.moved.Add(1)
 			count.Add(n)
+			to.written += n
 		}
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
