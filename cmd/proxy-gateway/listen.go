@@ -54,6 +54,9 @@ func (d *door) open() (net.Listener, error) {
 
 // close has nobody listen any more, now or later.
 func (d *door) close() {
+	if d == nil {
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.shut = true
@@ -78,6 +81,10 @@ func (g *gateway) serve(ctx context.Context) error {
 		return nil
 	}
 	l, err := g.door.open()
+	var socks net.Listener
+	if err == nil && g.socks != nil {
+		socks, err = g.socks.open()
+	}
 	switch {
 	case errors.Is(err, errShut):
 		return nil
@@ -85,6 +92,17 @@ func (g *gateway) serve(ctx context.Context) error {
 		return err
 	}
 	g.listening.Store(true)
-	g.log.Info("listening", "clients", l.Addr(), "control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
-	return g.server.Serve(l)
+	log := g.log.With("clients", l.Addr())
+	served := make(chan error, 1)
+	if socks != nil {
+		log = log.With("socks", socks.Addr())
+		go func() { served <- g.server.ServeSOCKS(socks) }()
+	} else {
+		close(served)
+	}
+	log.Info("listening", "control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
+	if err := g.server.Serve(l); err != nil {
+		return err
+	}
+	return <-served
 }

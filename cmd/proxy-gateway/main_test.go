@@ -527,13 +527,13 @@ func TestPage(t *testing.T) {
 	run([]string{"-help"}, nil, &help, &none)
 	// What the parser allows, by what it says of keys that it does not know.
 	file := filepath.Join(t.TempDir(), "g.yaml")
-	if err := os.WriteFile(file, []byte("gateway: {x: 1, limits: {x: 1}, upstreams: {x: 1}, clients: [{x: 1}]}\ncontrolPlane: {x: 1, tls: {x: 1}, gatewayTLS: {x: 1}}\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("gateway: {x: 1, limits: {x: 1}, ejection: {x: 1}, upstreams: {x: 1}, clients: [{x: 1}]}\ncontrolPlane: {x: 1, tls: {x: 1}, gatewayTLS: {x: 1}}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var errs bytes.Buffer
 	run([]string{"-config", file, "-control-plane", "127.0.0.1:1", "-cluster-id", "c", "-worker-id", "w", "-instance-id", "i"}, nil, &none, &errs)
 	lists := regexp.MustCompile(`is not a setting \(allowed: ([^)]+)\)`).FindAllStringSubmatch(errs.String(), -1)
-	if len(lists) != 7 {
+	if len(lists) != 8 {
 		t.Errorf("%d lists of keys in\n%s", len(lists), errs.String())
 	}
 	var keys []string
@@ -586,6 +586,10 @@ func TestSettings(t *testing.T) {
 		{"TLS files that are not there", tlsOf(filepath.Join(dir, "none")), id, nil, startup.ExitConfig, "none/cert.pem"},
 		{"a key that others can read", tlsOf(open), id, nil, startup.ExitConfig, "chmod 600 "},
 		{"open to all", plain, append(id[:8:8], "-listen", "0.0.0.0:0"), nil, startup.ExitConfig, "gateway.anybody"},
+		{"SOCKS5 open to all", plain, append(id[:8:8], "-socks-listen", "0.0.0.0:0"), nil, startup.ExitConfig, "-socks-listen 0.0.0.0:0 is not a loopback address"},
+		{"SOCKS5 on the HTTP address", plain + "gateway: {socksListen: '127.0.0.1:3128'}", id, nil, startup.ExitUsage, "-socks-listen must differ"},
+		{"invalid switch", plain, id, []string{"PROXY_POOL_SESSIONS=maybe"}, startup.ExitUsage, "-sessions must be true or false"},
+		{"inverted backoff", plain + "gateway: {ejection: {duration: 1m, maxDuration: 1s}}", id, nil, startup.ExitConfig, "maxDuration must be at least duration"},
 		{"no address to listen on", plain, append(id[:8:8], "-listen", "here"), nil, startup.ExitConfig, "must be host:port"},
 		{"many errors", plain + "gateway:\n  lissten: x\n  limits: {idle: soon, idle: 5s, waiting: 0}\n  clients: [{name: a}, {name: 'b:c', passwordFile: p}]\n  upstreams: {allow: [private]}\nnothing: 1\n", id, nil, startup.ExitConfig, ""},
 		{"no YAML", "a: [", id, nil, startup.ExitConfig, "yaml"},
@@ -605,7 +609,7 @@ func TestSettings(t *testing.T) {
 			}
 			if c.name == "many errors" {
 				for _, want := range []string{
-					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: anybody, clients, limits, listen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
+					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: accessLog, anybody, clients, ejection, limits, listen, retries, sessions, socksListen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
 					":4:24: gateway.limits.idle: is specified twice", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is required",
 					"gateway.clients[1].name: must be 1 to 128 bytes without a colon, got \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
 				} {

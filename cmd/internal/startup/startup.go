@@ -47,6 +47,7 @@ var ErrVersion = errors.New("version requested")
 type Option struct {
 	Flag, Variable, Help string
 	Value                *string
+	Switch               bool // the flag alone sets Value to "true"
 }
 
 // Given refuses the option when it has no value.
@@ -75,6 +76,14 @@ func (c Command) Parse(args, environ []string, stdout io.Writer) (autoIdentity b
 	flags.SetOutput(io.Discard)
 	version := flags.Bool("version", false, "")
 	for _, o := range c.Options {
+		if o.Switch {
+			*o.Value = lookup(environ, o.Variable)
+			flags.BoolFunc(o.Flag, "", func(value string) error {
+				*o.Value = value
+				return nil
+			})
+			continue
+		}
 		flags.StringVar(o.Value, o.Flag, lookup(environ, o.Variable), "")
 	}
 	var wrong error

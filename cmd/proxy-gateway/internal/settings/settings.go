@@ -6,7 +6,6 @@ package settings
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"time"
@@ -32,6 +31,7 @@ type Settings struct {
 	Limits      forward.Limits
 	DrainLimit  time.Duration
 	LogLevel    string
+	Forwarding
 
 	AllowUpstream []target.Class // of addresses that proxies have only where it is allowed
 	UpstreamCA    string         // file of what HTTPS proxies are verified with; empty = the system's
@@ -47,7 +47,8 @@ const (
 
 type given struct {
 	Settings
-	file string
+	file     string
+	sessions string
 }
 
 func (g *given) command() startup.Command {
@@ -63,6 +64,9 @@ func (g *given) command() startup.Command {
 			{Flag: "zone", Variable: "PROXY_POOL_ZONE", Help: "availability zone of this process", Value: &g.Zone},
 			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "YAML configuration file", Value: &g.file},
 			{Flag: "listen", Variable: "PROXY_POOL_LISTEN", Help: "listen address for clients (default " + DefaultListen + ")", Value: &g.Listen},
+			{Flag: "socks-listen", Variable: "PROXY_POOL_SOCKS_LISTEN", Help: "listen address for SOCKS5 clients (default off)", Value: &g.SOCKSListen},
+			{Flag: "sessions", Variable: "PROXY_POOL_SESSIONS", Help: "keep one proxy for each username of the form NAME-session-ID", Value: &g.sessions, Switch: true},
+			{Flag: "access-log", Variable: "PROXY_POOL_ACCESS_LOG", Help: "file for a JSON line per request, or - for standard output (default off)", Value: &g.AccessLog},
 			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "listen address for /healthz, /readyz and /metrics (default off)", Value: &g.AdminListen},
 			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (default info)", Value: &g.LogLevel},
 		},
@@ -115,7 +119,7 @@ func (g *given) complete(auto bool) error {
 	if err := g.names(); err != nil {
 		return err
 	}
-	return g.check(f)
+	return errors.Join(g.check(f), g.mergeForwarding(f))
 }
 
 // names looks at who this gateway says it is.
@@ -140,7 +144,7 @@ func (g *given) check(f *file) error {
 	_, address := f.control.Addresses(g.ControlPlane)
 	var open error
 	if host, _, err := net.SplitHostPort(g.Listen); err == nil && !startup.Loopback(host) && len(g.Clients) == 0 && !f.anybody {
-		open = fmt.Errorf("-listen %s is not a loopback address and gateway.clients is empty; add clients, or set gateway.anybody to true to allow unauthenticated access", g.Listen)
+		open = unauthenticated("listen", g.Listen)
 	}
 	var same error
 	if _, port, _ := net.SplitHostPort(g.Listen); g.Listen == g.AdminListen && port != "0" {
