@@ -172,7 +172,8 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 			made.flush()
 		}
 	}()
-	log.Info("host", "id", h.id, "version", Version, "store", c.Store, "data_dir", c.DataDir, "durability", h.store.Info().Durability)
+	dataDir, _ := filepath.Abs(c.DataDir) // only for the log
+	log.Info("host", "id", h.id, "version", Version, "store", c.Store, "data_dir", dataDir, "durability", h.store.Info().Durability)
 	if err := h.ask(context.Background()); err != nil {
 		if !h.passes(err) {
 			return nil, err

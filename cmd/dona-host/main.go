@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // Exit codes, the same for all programs.
@@ -57,6 +58,9 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	log := hclog.New(&hclog.LoggerOptions{
 		Name: "dona-host", Level: hclog.LevelFromString(cfg.LogLevel), Output: stderr, JSONFormat: cfg.LogJSON,
 	})
+	for _, warning := range cfg.Warnings {
+		log.Warn(warning.String())
+	}
 	for _, name := range config.UnknownVariables(environ) {
 		log.Warn("ignoring an unknown environment variable; dona-host --help lists the valid ones", "name", name)
 	}
@@ -128,7 +132,7 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 			continue
 		}
 		if s.Bool {
-			flags.Bool(s.Flag, false, "")
+			flags.Var(new(units.BoolFlag), s.Flag, "")
 		} else {
 			flags.String(s.Flag, "", "")
 		}

@@ -2,6 +2,7 @@ package strict
 
 import (
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -45,4 +46,30 @@ func (v Value) Without(skip func(key string) bool) Value {
 	}
 	v.node = &node
 	return v
+}
+
+// Nest returns the mapping with "a.b: x" rewritten to "a: {b: x}" for each key a of fields.
+func (v Value) Nest(fields Fields) Value {
+	dotted := func(key string) bool {
+		section, _, ok := strings.Cut(key, ".")
+		return ok && fields[section] != nil
+	}
+	nested := v.Without(dotted)
+	for pair := range slices.Chunk(v.node.Content, 2) {
+		if !v.IsMapping() || !dotted(pair[0].Value) {
+			continue
+		}
+		outer, inner := *pair[0], *pair[0]
+		outer.Value, inner.Value, _ = strings.Cut(pair[0].Value, ".")
+		section := &yaml.Node{Kind: yaml.MappingNode, Line: outer.Line, Column: outer.Column, Content: []*yaml.Node{&inner, pair[1]}}
+		content := nested.node.Content
+		for i := 0; i < len(content); i += 2 {
+			if old := content[i+1]; content[i].Value == outer.Value && (old.Kind == yaml.MappingNode || yamldoc.IsNull(old)) {
+				section.Content, content = slices.Concat(old.Content, section.Content), slices.Delete(content, i, i+2)
+				break
+			}
+		}
+		nested.node.Content = append(content, &outer, section)
+	}
+	return nested
 }

@@ -117,3 +117,18 @@ func Bool(s string) (bool, error) {
 
 // Keyword normalizes a value of an enumeration for comparison.
 func Keyword(s string) string { return strings.ToLower(textfile.Trim(s)) }
+
+// BoolFlag is a flag.Value with the syntax of Bool.
+type BoolFlag bool
+
+// Set implements flag.Value.
+func (f *BoolFlag) Set(s string) error {
+	b, err := Bool(s)
+	*f = BoolFlag(b)
+	return err
+}
+
+func (f *BoolFlag) String() string { return strconv.FormatBool(f != nil && bool(*f)) }
+
+// IsBoolFlag makes the value optional.
+func (*BoolFlag) IsBoolFlag() bool { return true }

@@ -117,9 +117,7 @@ Exit codes: 0 success, 1 operation failed, 2 invalid command line,
 	})
 	root.SetHelpCommand(helpCommand())
 	a.completeEach(root)
-	if !a.completing {
-		onceEach(root)
-	}
+	a.wrapFlags(root)
 	return root
 }
 

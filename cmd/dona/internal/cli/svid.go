@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 const defaultBootstrap = "127.0.0.1:7601"
@@ -154,11 +154,11 @@ func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error)
 		return nil, "", usage("--token and --token-file are mutually exclusive")
 	case f.file != "":
 		return func(context.Context) (string, error) {
-			raw, err := os.ReadFile(f.file)
+			raw, err := textfile.Read(f.file)
 			if err != nil {
 				return "", configuration("--token-file %v", err)
 			}
-			token := strings.TrimSpace(string(raw))
+			token := textfile.Trim(string(raw))
 			if token == "" {
 				return "", configuration("--token-file %s is empty", f.file)
 			}

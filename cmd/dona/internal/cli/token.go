@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +34,7 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 			if request.Role == "" {
 				return usage("--role is required: admin, viewer or deployer")
 			}
-			if request.TtlSeconds, err = parseTokenTTL(ttl); err != nil {
+			if request.TtlSeconds, err = parseSeconds(ttl); err != nil {
 				return usage("--ttl must be a duration such as 12h or 90d, got %s", limits.Quote(ttl))
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -56,17 +55,6 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's service, or a prefix that ends in *; may be repeated")
 	fl.StringVar(&ttl, "ttl", "30d", "lifetime, at most 366d")
 	return cmd
-}
-
-func parseTokenTTL(text string) (seconds uint32, err error) {
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		n, err := parseCount(days)
-		if err != nil {
-			return 0, err
-		}
-		text = fmt.Sprintf("%dh", uint64(n)*24)
-	}
-	return parseSeconds(text)
 }
 
 func (a *app) apiTokenListCommand() *cobra.Command {

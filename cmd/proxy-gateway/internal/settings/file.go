@@ -55,7 +55,6 @@ func readFile(name string) (*file, error) {
 				"accessLog":   func(v strict.Value) { f.readAccessLog(name, v) },
 			})
 		},
-		"store": startup.Other, "audit": startup.Other, "identity": startup.Other, "plugins": startup.Other, "http": startup.Other, "checker": startup.Other,
 	})
 	if err != nil {
 		return nil, err
