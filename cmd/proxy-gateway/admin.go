@@ -28,6 +28,8 @@ func (g *gateway) notReady() string {
 		return s.String() + ": no valid snapshot from the control plane"
 	case !g.listening.Load():
 		return "starting: the client listener is not open yet"
+	case !g.worker.View().CanForward():
+		return "no routing has a usable proxy on this gateway"
 	}
 	return ""
 }

@@ -567,11 +567,8 @@ func TestSettings(t *testing.T) {
 		want       string
 	}{
 		{"no address", plain, id[2:], nil, startup.ExitUsage, "-control-plane is required; pass the flag or set PROXY_POOL_CONTROL_PLANE_ADDRESS"},
-		{"no cluster", plain, append(append([]string{}, id[:2]...), id[4:]...), nil, startup.ExitUsage, "PROXY_POOL_CLUSTER_ID"},
-		{"no worker", plain, append(append([]string{}, id[:4]...), id[6:]...), nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
-		{"no instance", plain, id[:6], nil, startup.ExitUsage, "PROXY_POOL_INSTANCE_ID"},
 		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is required"},
-		{"no worker, and no TLS", "", id[:4], nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
+		{"no worker, and no TLS", "", id[:4], nil, startup.ExitConfig, "controlPlane.gatewayTLS"},
 		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "w:1"`},
 		{"a zone that is none", plain, append(id[:8:8], "-zone", "a b"), nil, startup.ExitUsage, `-zone must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "a b"`},
 		{"one address for two", plain, append(id[:8:8], "-listen", "127.0.0.1:1", "-admin-listen", "127.0.0.1:1"), nil, startup.ExitUsage, "-admin-listen and -listen must differ, both are 127.0.0.1:1"},

@@ -33,7 +33,7 @@ type file struct {
 }
 
 // readFile reads a file, none when it has no name.
-func readFile(name string) (*file, error) {
+func readFile(name string, dev bool) (*file, error) {
 	f := &file{control: startup.ControlPlane{Key: "gatewayTLS", Kind: "worker"}, drain: defaultDrain}
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
@@ -58,6 +58,9 @@ func readFile(name string) (*file, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if dev {
+		f.control.Plain, f.allow = true, append(f.allow, target.Loopback)
 	}
 	return f, f.control.Check()
 }
