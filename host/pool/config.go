@@ -21,7 +21,7 @@ import (
 )
 
 // errUnpublished is answered while there is no configuration: later there may be one.
-var errUnpublished = refusal.New(refusal.Unavailable, "no pool configuration is published yet; run dona pool config publish")
+var errUnpublished = refusal.New(refusal.Unavailable, "no pool configuration is published yet; run dona pool config publish, or dona pool serve for a single list")
 
 // inForce is the configuration in force; errUnpublished when there is none. A document
 // is parsed once, also when an operator switches something of it: that of a long one

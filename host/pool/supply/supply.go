@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool/source"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Pool is what is supplied; *pool.Pool is one.
@@ -286,6 +287,9 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 			} else {
 				lists[h.upstream]++
 			}
+		}
+		if password := h.credential.Password(); h.upstream == "" && h.digest != before[ref].digest && textfile.Trim(password) != password {
+			s.log.Warn("password starts or ends with whitespace, which is sent as part of it", "secret", ref)
 		}
 		s.held[ref] = h
 	}

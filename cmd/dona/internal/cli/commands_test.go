@@ -66,6 +66,7 @@ var needed = map[string]string{
 	"attest fetch":      "--out d",
 	"attest prune":      "--older-than 1h",
 	"plugin new":        "--module-dir nowhere",
+	"pool serve":        "--print-config",
 	"pool extract":      "--upstream acme",
 	"pool routing set":  "--enabled",
 }
@@ -76,7 +77,7 @@ var withoutHost = map[string]int{
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
 	"plugin new": ExitUsage, "plugin test": ExitUsage, "plugin remove": ExitUsage, "plugin call": ExitFailed,
-	"proxy": ExitUsage, "register": ExitUsage,
+	"proxy": ExitUsage, "register": ExitUsage, "pool serve": ExitOK,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
