@@ -41,6 +41,7 @@ var kinds = func() map[string][]string {
 		"endpoint.gone":      endpointKeys,
 		"call.decision":      "decision allowed_regions endpoint_id endpoint_region rule_id config_version count note from_ms to_ms",
 		"stats.gap":          "reporter_id missing reason from_ms to_ms",
+		"xds.callers":        "callers note from_ms to_ms",
 		"audit.expire":       "chain first_seq last_seq last_hash",
 		"plugin.start":       pluginKeys,
 		"plugin.crash":       pluginKeys,
