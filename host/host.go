@@ -336,6 +336,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("attestation key", h.recordSigner)
 	loop("reports", h.control.Reports.Run)
 	loop("audit summaries", h.summarize)
+	loop("xds audit", func(ctx context.Context) error { return h.control.AuditXDSCallers(ctx, h.log.Named("xds")) })
 	loop("scrub", h.scrub.Run)
 	loop("retention", h.retain)
 	loop("archive sync", h.archive.RunSync)

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/xds"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -48,6 +49,7 @@ type ControlPlane struct {
 	watches  watches
 	sharings sharings
 	ingress  ingressFeed
+	xds      xds.Server
 }
 
 // Checks knows the health of what is checked.

@@ -129,7 +129,7 @@ func needsStore(method string) bool {
 			return true
 		}
 	}
-	return false
+	return method == adsMethod || method == lrsMethod
 }
 
 // ended reports whether a stream was cancelled because its credential became invalid.

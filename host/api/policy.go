@@ -128,6 +128,9 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
+	adsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	lrsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+
 	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
 	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(Deployer),

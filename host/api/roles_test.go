@@ -50,7 +50,7 @@ func (u *user) transports() map[string]func(method, body string) error {
 func TestAuthorizationMatrix(t *testing.T) {
 	const (
 		anyone   = "Check Watch List GetCaller "
-		workload = "RegisterEndpoint ReportStats "
+		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
