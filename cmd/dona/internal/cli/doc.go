@@ -97,7 +97,7 @@ func (a *app) root() *cobra.Command {
 		a.statusCommand(), a.servicesCommand(), a.serviceCommand(), a.rolloutCommand(), a.flagCommand(), a.policyCommand(),
 		a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(),
 		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.proxyCommand(), a.shareCommand(), a.poolCommand(),
-		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
+		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.xdsCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
 
 Exit codes: 0 success, 1 operation failed, 2 invalid command line,
