@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -72,7 +73,8 @@ type Controller struct {
 	metrics *metrics
 	fleet   fleetReader // nil if Options.Service is not one
 
-	wake chan struct{} // one slot: look again now
+	wake chan struct{}                     // one slot: look again now
+	live atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
