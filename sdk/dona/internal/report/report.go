@@ -160,7 +160,9 @@ func (r *Reporter) Evaluation(p *decide.Program, res *decide.FlagResult, unit st
 	}
 	e.program, e.view = p, noEndpoints
 	e.missed, e.endpoint, e.flag, e.reason, e.denied = 0, res.Endpoint, res.Index, uint8(res.Reason), false
-	if res.Endpoint < 0 && res.Index < 64 {
+	if res.Value != nil {
+		e.endpoint = res.ValueIndex
+	} else if res.Endpoint < 0 && res.Index < 64 {
 		e.missed, e.flag = 1<<res.Index, -1
 	}
 	e.setUnit(unit)
