@@ -321,6 +321,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("rollouts", critical(h.rollouts.Run))
 	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)
+	loop("ofrep", h.runOFREP)
 	loop("planner", h.planner.Run)
 	loop("checks", h.checks.Run)
 	loop("checker", h.checker.Run)

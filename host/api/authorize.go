@@ -20,7 +20,9 @@ var errOutOfScope = refusal.New(refusal.Denied, "the request does not name one o
 func (c caller) isDeployer() bool { return slices.Contains(c.roles, Deployer) }
 
 // sees reports whether an operator may know of a service.
-func (c caller) sees(service string) bool { return !c.isDeployer() || c.scope.Allows(service) }
+func (c caller) sees(service string) bool {
+	return !c.may([]Role{Deployer, Evaluator}) || c.scope.Allows(service)
+}
 
 // authorize applies the restrictions that depend on the request's content. A deployer
 // is denied any request whose service is unknown here.

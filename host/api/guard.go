@@ -57,7 +57,7 @@ func (g *guard) serve(ctx context.Context, c client, method string, stream bool,
 			return err
 		}
 	}
-	rule := Policy[method] // the zero rule allows no role
+	rule := ruleOf(method) // the zero rule allows no role
 	if err := g.admit(ctx, c, method, &rule, stream, req); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func needsStore(method string) bool {
 			return true
 		}
 	}
-	return method == adsMethod || method == lrsMethod
+	return method == adsMethod || method == lrsMethod || method == ofrepMethod
 }
 
 // ended reports whether a stream was cancelled because its credential became invalid.

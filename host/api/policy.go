@@ -24,6 +24,8 @@ const (
 	Host     Role = "host"     // another host: host/<id>
 	Viewer   Role = "viewer"   // a read-only operator
 	Deployer Role = "deployer" // an operator of named services
+
+	Evaluator Role = "evaluator" // an OFREP client of named services
 )
 
 // Rule is one row of the table: who may call an RPC, how much and how often.
