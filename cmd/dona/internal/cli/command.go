@@ -103,7 +103,7 @@ func checkArgument(name, value string) error {
 	switch name {
 	case "SERVICE":
 		err = limits.Service(value)
-	case "FLAG", "VARIANT", "UPSTREAM", "ROUTING":
+	case "FLAG", "SEGMENT", "VARIANT", "UPSTREAM", "ROUTING":
 		err = limits.Name(value)
 	case "PROXY":
 		err = limits.ID(value)

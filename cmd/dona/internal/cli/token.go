@@ -32,7 +32,7 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			request.Name = args[0]
 			if request.Role == "" {
-				return usage("--role is required: admin, viewer or deployer")
+				return usage("--role is required: admin, viewer, deployer or evaluator")
 			}
 			if request.TtlSeconds, err = parseSeconds(ttl); err != nil {
 				return usage("--ttl must be a duration such as 12h or 90d, got %s", limits.Quote(ttl))
@@ -51,8 +51,8 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.Role, "role", "", "admin, viewer or deployer")
-	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's service, or a prefix that ends in *; may be repeated")
+	fl.StringVar(&request.Role, "role", "", "admin, viewer, deployer or evaluator")
+	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's or evaluator's service, or a prefix that ends in *; may be repeated")
 	fl.StringVar(&ttl, "ttl", "30d", "lifetime, at most 366d")
 	return cmd
 }
