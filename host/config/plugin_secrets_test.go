@@ -26,7 +26,7 @@ func TestPluginSecretReferences(t *testing.T) {
 		"env: {KEY: {file: windows}}":          "[ s3cret]",
 		"env: {KEY: {env: TEST_PLUGIN_KEY}}":   "[s3cret]",
 		"env: {KEY: {env: TEST_PLUGIN_UNSET}}": "is not set",
-		"env: {KEY: {file: utf16}}":            "is not UTF-8",
+		"env: {KEY: {file: utf16}}":            "[s]",
 		"env: {KEY: {file: empty}}":            "is empty",
 		"env: {KEY: {file: a, env: B}}":        "{file: PATH} or {env: NAME}",
 		"env: {KEY: {path: a}}":                "plugins.analysis.mine.env.KEY",

@@ -125,7 +125,7 @@ func (r *Reader) addLine(raw string) {
 	proxies := r.splitProxies(line)
 	if proxies == nil {
 		e, err := r.parse(line)
-		if err != nil && line != raw && strings.ContainsAny(raw, "\t\",;|") { // a cell may be empty or contain a #
+		if err != nil && line != raw && !strings.Contains(raw, " # ") && strings.ContainsAny(raw, "\t\",;|") { // a cell may be empty or contain a #
 			if whole, err2 := r.parse(raw); err2 == nil {
 				e, err = whole, nil
 			}

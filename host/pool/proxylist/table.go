@@ -24,6 +24,7 @@ var (
 	protocolName = regexp.MustCompile(`(?i)^(https?|socks([45][ah]?)?)$`)
 	// Public lists put a country and an anonymity level where vendors put credentials.
 	annotation = regexp.MustCompile(`^([A-Z]{2}(-[A-Z!-]*)?|(?i:elite( proxy)?|anonymous|transparent|https?|socks[45]))$`)
+	placeName  = regexp.MustCompile(`^\p{Lu}\p{Ll}+( \p{Lu}\p{Ll}+)+$`)
 )
 
 // firstDelimiter returns a space only if the line has no other delimiter before its
@@ -47,9 +48,6 @@ func splitRow(row, delimiter string) (cells []string, err error) {
 		var cell string
 		if row = strings.TrimLeftFunc(row, padding); !strings.HasPrefix(row, `"`) {
 			cell, row, more = strings.Cut(row, delimiter)
-			if !more {
-				cell, _, _ = strings.Cut(cell, " # ")
-			}
 			cells = append(cells, textfile.Trim(cell))
 			continue
 		}
@@ -100,6 +98,9 @@ func (r *Reader) skipHeading(line string) bool {
 		}
 		for i, name := range names {
 			names[i] = normalize(name)
+			if r.header != nil && !slices.Contains(r.header.names, names[i]) && hostRank(name) > singleLabel {
+				return false // a row with a missing port
+			}
 		}
 		// With spaces, a title such as "Proxy list" must not count as a header.
 		if slices.ContainsFunc(names, r.namesHost) && (delimiter != " " || !slices.ContainsFunc(names, func(name string) bool { return fieldOf[name] == "" })) {
@@ -123,7 +124,7 @@ func (r *Reader) namesHost(name string) bool {
 // it spans.
 func (r *Reader) addRow(lines []string) (extra int) {
 	cells, err := splitRow(lines[0], r.header.delimiter)
-	for n := 1; err != nil && n < min(len(lines), maxRowLines); n++ {
+	for n := 1; err != nil && n < min(len(lines), maxRowLines) && len(lines[0])+len(lines[n]) <= MaxLine; n++ {
 		if cells, err = splitRow(strings.Join(lines[:n+1], "\n"), r.header.delimiter); err == nil {
 			extra = n
 		}
@@ -194,7 +195,7 @@ func (r *Reader) parseCells(cells []string) (Entry, error) {
 	if len(rest) == 1 {
 		rest = strings.SplitN(rest[0], ":", 2)
 	}
-	if tie || len(rest) != 0 && len(rest) != 2 || slices.ContainsFunc(rest, annotation.MatchString) {
+	if tie || len(rest) != 0 && len(rest) != 2 || slices.ContainsFunc(rest, annotation.MatchString) || placeName.MatchString(strings.Join(rest, " ")) {
 		return Entry{}, errors.New("has columns of unknown meaning; add a header row or set source.template (--template), such as host,port,_,user,pass")
 	}
 	if len(rest) == 2 {

@@ -135,3 +135,10 @@ func FuzzParseTokens(f *testing.F) {
 		}
 	})
 }
+
+func TestTokensIgnoreWhitespaceAndComments(t *testing.T) {
+	all, err := parseTokens([]byte("\ufeffcrawler:" + strings.Repeat("a", 64) + " \r\n  \rreports:" + strings.Repeat("b", 64) + " # nightly"))
+	if err != nil || len(all) != 2 || all[0].name != "crawler" || all[0].digest[31] != 0xaa || all[1].name != "reports" || all[1].digest[31] != 0xbb {
+		t.Errorf("%v, %v", all, err)
+	}
+}

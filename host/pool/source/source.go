@@ -64,7 +64,7 @@ type reader struct {
 
 // errNone is a list without a proxy. It is a failure: servers of lists answer so
 // when they have a trouble of their own.
-var errNone = errors.New("has no usable proxy; keeping the last good list (to stop using its proxies, disable the upstream)")
+var errNone = errors.New("has no usable proxy")
 
 // read reads the source once. The error holds nothing of the list, and nothing of
 // an URL, which may hold a token.
@@ -72,6 +72,8 @@ func (r *reader) read(ctx context.Context, now time.Time) (*List, error) {
 	list, etag, err := r.once(ctx, now)
 	if err == nil {
 		r.last, r.etag = list, etag
+	} else if errors.Is(err, errNone) && r.last != nil {
+		err = fmt.Errorf("%w; keeping the last good list (to stop using its proxies, disable the upstream)", err)
 	}
 	return list, err
 }
