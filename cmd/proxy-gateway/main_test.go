@@ -576,7 +576,7 @@ func TestSettings(t *testing.T) {
 		{"an argument", plain, []string{"start"}, nil, startup.ExitUsage, `unexpected argument "start"`},
 		{"identity without TLS", plain, append(id[:4:4], "-auto-identity"), nil, startup.ExitUsage, "mode is disabled"},
 		{"identity by variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, startup.ExitUsage, "mode is disabled"},
-		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, startup.ExitUsage, "must be true or false"},
+		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=maybe"}, startup.ExitUsage, "must be true or false"},
 		{"identity of another worker", tlsOf(good), append(id[:6:6], "-auto-identity"), nil, startup.ExitUsage, "found worker w7"},
 		{"plaintext over the network", plain, append([]string{"-control-plane", "192.0.2.1:7600"}, id[2:]...), nil, startup.ExitConfig, "not on loopback"},
 		{"no TLS", "", id, nil, startup.ExitConfig, "controlPlane.gatewayTLS"},

@@ -8,6 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/dodona-project/dodona/sdk/shared/units"
 	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
@@ -117,7 +118,7 @@ func (p *parser) entry(n *yaml.Node) (e Entry, ok bool) {
 	}
 	e.Name = text("name", ValidName, NameRule)
 	e.Version = text("version", func(s string) bool { _, ok := ParseVersion(s); return ok }, "a semantic version, such as 1.2.0")
-	e.Kind = text("kind", func(s string) bool { return slices.Contains(Kinds, s) }, strings.Join(Kinds, ", "))
+	e.Kind = units.Keyword(text("kind", func(s string) bool { return slices.Contains(Kinds, units.Keyword(s)) }, strings.Join(Kinds, ", ")))
 	if f, there := find(fields, "platforms"); there {
 		e.Platforms = p.platforms(f.value)
 	} else {

@@ -17,6 +17,7 @@ func TestSyntax(t *testing.T) {
 		"x-a: {<<: {b: 1}}":                         "map[x-a:map[<<:map[b:1]]]",
 		"x-a: &a {p: 1, p: 2}\nb: {<<: *a}":         "f:1:16: b.p: is specified twice",
 		"a: &a 1\nb: {<<: *a}":                      "f:2:9: can merge only mappings",
+		"a:\u00a01\nb: 1":                           "f:1:3: is not valid YAML: replace the no-break space",
 		"a:\n\tb: 1":                                "f:2:1: is not valid YAML: indent with spaces",
 		"a:\n  b: 1\n\n \tc: 1":                     "f:4:2: is not valid YAML: indent with spaces",
 		"a: 1\nb:\n  c: '1'\n  d: '1'\n e: 1\nf: 1": "f:5:1: is not valid YAML",

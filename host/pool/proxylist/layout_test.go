@@ -41,7 +41,7 @@ const (
 // layouts maps a result to the lists that must give it without any setting.
 var layouts = map[string][]string{
 	bare: {
-		"192.0.2.1:80:Germany", "192.0.2.1:80:United States", "192.0.2.1:80:de", "192.0.2.1:80#first", "192.0.2.1,80,,", "192.0.2.1:80,",
+		"192.0.2.1:80:Germany", "192.0.2.1:80:United States", "192.0.2.1:80:de", "192.0.2.1:80#first", "192.0.2.1,80.0,,", "192.0.2.1:80,",
 		"Proxy\n192.0.2.1:80", "ip,port,country,anonymity\n192.0.2.1,80.0,US,elite", `{"proxy":"192.0.2.1:80","https":false}`,
 		`{"data":{"count":1,"proxy_list":["192.0.2.1:80"]},"notes":["none"]}`,
 	},
@@ -74,6 +74,7 @@ var layouts = map[string][]string{
 	bare + ` "al" "p%w"`:                                    {"al:p%w@192.0.2.1:80", "al:p%25w@192.0.2.1:80"},
 	bare + ` "al" "a,b:1;c;"`:                               {"192.0.2.1:80:al:a,b:1;c;", `192.0.2.1,80,al,"a,b:1;c;"`},
 	bare + ` "al" "#x"`:                                     {"192.0.2.1\t80\tal\t#x", "ip\tport\tuser\tpass\n192.0.2.1\t80\tal\t#x"},
+	bare + ` "john.doe" "12,x"`:                             {"john.doe:12,x@192.0.2.1:80"},
 	"socks5://" + bare:                                      {"192.0.2.1:80:SOCKS5"},
 	`[2001:db8::1]:80 "al" "pw"`:                            {"2001:db8::1,80,al,pw", "al:pw:[2001:db8::1]:80", "[2001:db8::1]:80:al:pw"},
 	`gate.example:80 "al" "p:w"`:                            {"al:p:w:gate.example:80", "gate.example:80@al:p:w"},

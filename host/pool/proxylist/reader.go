@@ -154,6 +154,8 @@ func (r *Reader) parse(line string) (Entry, error) {
 	}
 	cells, rowErr := splitRow(line, firstDelimiter(line))
 	switch {
+	case jsonStart.MatchString(line):
+		return e, errors.New("is JSON in a text list; remove the text before the JSON document")
 	case rowErr != nil:
 		return e, rowErr
 	case len(cells) == 1 && cells[0] == line:
@@ -186,11 +188,21 @@ func (r *Reader) splitProxies(line string) []string {
 				withLogin++
 			}
 		}
-		if n := len(pieces); n > 1 && (addresses > 1 || withLogin == n || withoutLogin == n) {
+		if n := len(pieces); n > 1 && (addresses > 1 || withLogin == n || withoutLogin == n) && !startsLogin(pieces[0], line) {
 			return pieces
 		}
 	}
 	return nil
+}
+
+// startsLogin reports whether the first piece only resembles an address, as john.doe:12
+// does in john.doe:12,x@proxy.example:80.
+func startsLogin(first, line string) bool {
+	if _, rest, ok := strings.Cut(first, "://"); ok {
+		first = rest
+	}
+	username, password, _ := strings.Cut(first, ":")
+	return split(line).encoded && !strings.Contains(password, "@") && !strings.HasPrefix(username, "[") && hostRank(username) < manyLabels
 }
 
 // add records the result of parsing the current line or item.

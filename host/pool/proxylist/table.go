@@ -181,7 +181,7 @@ func (r *Reader) parseCells(cells []string) (Entry, error) {
 	for i, cell := range cells[:min(len(cells), 4)] {
 		consider(cell, i, i+1)
 		if i+1 < len(cells) && hostRank(cell) > singleLabel {
-			consider(net.JoinHostPort(strings.Trim(cell, "[]"), cells[i+1]), i, i+2)
+			consider(net.JoinHostPort(strings.Trim(cell, "[]"), wholeNumber.ReplaceAllString(cells[i+1], "$1")), i, i+2)
 		}
 	}
 	if best == singleLabel || slices.ContainsFunc(rest, func(cell string) bool { return hostRank(cell) > best }) {

@@ -70,14 +70,20 @@ func documents(text []byte) (roots []*yaml.Node, err error) {
 var (
 	parserError = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 	// For these errors the parser reports the start of the enclosing block or value.
-	misplaced = regexp.MustCompile(`expected key|'-' indicator|tab character`)
-	tabIndent = regexp.MustCompile(`^[ -]*\t`)
+	misplaced    = regexp.MustCompile(`expected key|'-' indicator|tab character`)
+	tabIndent    = regexp.MustCompile(`^[ -]*\t`)
+	noBreakSpace = regexp.MustCompile(`^[ -]*(?:[\w.]+:)?(\x{a0})`)
 )
 
 func syntaxProblem(text []byte, err error) *Problem {
 	m := parserError.FindStringSubmatch(err.Error())
 	lines, reason := slices.Collect(bytes.Lines(text)), m[2]
 	number, _ := strconv.Atoi(m[1]) // 0 if there is none
+	for i, line := range lines[:min(number+1, len(lines))] {
+		if at := noBreakSpace.FindSubmatchIndex(line); at != nil {
+			return &Problem{i + 1, at[2] + 1, "is not valid YAML: replace the no-break space with a space"}
+		}
+	}
 	if number == 0 || misplaced.MatchString(reason) {
 		number = sort.Search(len(lines), func(n int) bool {
 			_, partial := documents(bytes.Join(lines[:n], nil))
@@ -95,6 +101,8 @@ func syntaxProblem(text []byte, err error) *Problem {
 		offset = bytes.IndexFunc(line, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
 	case tabIndent.Match(line) && (strings.Contains(reason, "tab") || strings.Contains(reason, "any token")):
 		offset, reason = bytes.IndexByte(line, '\t'), "indent with spaces, not tabs"
+	case bytes.HasPrefix(line, []byte("```")):
+		reason = "remove the Markdown code fence"
 	case strings.Contains(reason, "alphabetic or numeric") && bytes.Contains(line, []byte("*")):
 		offset, reason = bytes.IndexByte(line, '*'), `quote a value that starts with *, as in "*.example.com"`
 	}
