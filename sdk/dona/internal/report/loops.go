@@ -11,34 +11,46 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/backoff"
 )
 
-// foldEvery is how often the queues are emptied while there is traffic. Without
-// any, the folder sleeps.
-const foldEvery = 10 * time.Millisecond
+// The queues are emptied every foldEvery under heavy traffic. With fewer than fewEvents
+// per round, waking up costs more than the events do, so rounds are further apart.
+// Without traffic the goroutine sleeps.
+const (
+	foldEvery     = 10 * time.Millisecond
+	slowFoldEvery = 200 * time.Millisecond
+	fewEvents     = 16
+)
 
 // fold empties the queues into the batch that gathers.
 func (r *Reporter) fold() {
 	defer close(r.folded)
-	tick := time.NewTicker(foldEvery)
-	defer tick.Stop()
-	for {
-		if !r.drain() {
+	timer := time.NewTimer(foldEvery)
+	defer timer.Stop()
+	for pause := foldEvery; ; {
+		switch events := r.drain(); {
+		case events >= fewEvents:
+			pause = foldEvery
+		case events > 0:
+			pause = min(2*pause, slowFoldEvery)
+		default:
 			// Sleep, unless something came between looking and saying so.
-			tick.Stop()
 			r.asleep.Store(true)
-			if r.drain() && r.asleep.CompareAndSwap(true, false) {
-				tick.Reset(foldEvery)
+			if r.drain() > 0 && r.asleep.CompareAndSwap(true, false) {
 				continue
 			}
 			select {
 			case <-r.wake:
+				signal(r.due)
 			case <-r.closing:
 				r.drain()
 				return
 			}
-			tick.Reset(foldEvery)
 		}
+		if slow := pause > foldEvery; slow != r.slow.Load() {
+			r.slow.Store(slow)
+		}
+		timer.Reset(pause)
 		select {
-		case <-tick.C:
+		case <-timer.C:
 		case <-r.hurry:
 		case <-r.closing:
 			r.drain()
@@ -47,32 +59,34 @@ func (r *Reporter) fold() {
 	}
 }
 
-// drain takes in all that is queued and reports whether there was anything.
-func (r *Reporter) drain() bool {
+// drain takes in all that is queued and returns the number of events. It wakes the
+// sender for the first item of a batch, and when the batch is half full.
+func (r *Reporter) drain() (events int) {
 	now := time.Now()
-	any, half := false, false
+	due := false
 	for _, q := range r.rings {
 		lost := uint64(0)
 		r.mu.Lock()
+		empty := r.next.items() == 0
 		for range ringSize {
 			e := q.next()
 			if e == nil {
 				break
 			}
-			any = true
+			events++
 			lost += r.next.add(e, now)
 			q.release(e)
 		}
-		half = half || r.next.half()
+		due = due || empty && r.next.items() > 0 || r.next.half()
 		r.mu.Unlock()
 		if lost > 0 {
 			r.dropped.Add(lost)
 		}
 	}
-	if any || half {
+	if due {
 		signal(r.due)
 	}
-	return any
+	return events
 }
 
 // send delivers one batch after the other.
@@ -91,6 +105,8 @@ func (r *Reporter) send() {
 		}
 		if closing {
 			<-r.folded
+		} else {
+			r.drain() // a call that is no longer open must have its outcome in this batch
 		}
 		if batch := r.take(); batch != nil {
 			// The host records a skipped number as a gap, once it has seen this reporter.

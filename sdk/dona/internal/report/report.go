@@ -56,6 +56,7 @@ type Reporter struct {
 	rings [rings]*ring
 
 	asleep atomic.Bool // the folder waits for wake
+	slow   atomic.Bool // it expects little traffic
 	wake   chan struct{}
 	hurry  chan struct{} // a ring is half full: do not wait for the tick
 
@@ -210,9 +211,9 @@ func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandon
 }
 
 // rouse wakes the folder when it sleeps, and hurries it each time half a ring was
-// filled.
+// filled. A burst after little traffic hurries it sooner, or it would overflow the batch.
 func (r *Reporter) rouse(at uint64) {
-	if at%(ringSize/2) == ringSize/2-1 {
+	if at%fewEvents == fewEvents-1 && (at%(ringSize/2) == ringSize/2-1 || r.slow.Load()) {
 		signal(r.hurry)
 	}
 	if r.asleep.Load() && r.asleep.CompareAndSwap(true, false) {
