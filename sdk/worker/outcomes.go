@@ -173,13 +173,15 @@ type mailer struct {
 	avoid    int
 }
 
-// send sends until nothing is left, or a call fails.
+// send sends what is queued, until that is done or a call fails.
 func (m *mailer) send(ctx context.Context) error {
 	q := &m.w.outcomes
-	for {
-		for len(m.batches) < maxBatches {
+	for drained := false; ; {
+		// Outcomes that arrive during the last call wait for the next send, or a busy worker
+		// would make one small call after another.
+		for len(m.batches) < maxBatches && !drained {
 			next := q.take(m.batch)
-			if len(next) == 0 {
+			if drained = len(next) < m.batch; len(next) == 0 {
 				break
 			}
 			m.sequence++
