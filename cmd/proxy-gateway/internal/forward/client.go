@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,8 +23,10 @@ type client struct {
 	p    wire.Response
 	ip   string // where the connection comes from
 
-	socks  bool                     // the client speaks SOCKS5
-	header func(name string) string // looks up a header of q
+	socks    bool                     // the client speaks SOCKS5
+	excess   bool                     // over the connection limit
+	response wire.Reader              // of the upstream connection in use
+	header   func(name string) string // looks up a header of q
 	attempts
 	summary
 
@@ -50,10 +51,10 @@ const (
 
 func newClient(s *Server, conn net.Conn) *client {
 	c := &client{s: s, conn: newStream(conn, s.Limits.Idle)}
-	if a, err := netip.ParseAddrPort(conn.RemoteAddr().String()); err == nil {
-		c.ip = a.Addr().Unmap().String()
+	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		c.ip = a.AddrPort().Addr().Unmap().String()
 	}
-	c.ctx, c.cancel = context.WithCancel(s.end)
+	c.ctx, c.cancel = context.WithCancel(context.Background()) // Server.Close closes every client
 	c.header = func(name string) string { return string(c.q.Get(name)) }
 	c.r.Reset(c.conn)
 	c.w.Reset(c.conn)

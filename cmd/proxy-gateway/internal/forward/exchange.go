@@ -69,7 +69,7 @@ func (c *client) exchange() bool {
 	if no != nil {
 		return c.answer(no)
 	}
-	var r wire.Reader
+	r := &c.response
 	defer func() {
 		if r.Release(); w != nil {
 			c.done(w)
@@ -78,7 +78,7 @@ func (c *client) exchange() bool {
 	var up *upload
 	for {
 		var next *way
-		if up, no, next = c.attempt(w, &r); next == nil {
+		if up, no, next = c.attempt(w, r); next == nil {
 			break
 		}
 		_ = w.conn.Close()
@@ -99,7 +99,7 @@ func (c *client) exchange() bool {
 			w = nil // the tunnel owns it
 			return false
 		}
-		last = c.relay(w, &r, up)
+		last = c.relay(w, r, up)
 	}
 	if up.done != nil {
 		if !up.whole.Load() || no != nil {

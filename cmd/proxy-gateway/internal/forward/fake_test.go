@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
@@ -216,6 +217,7 @@ func start(t testing.TB, change func(*forward.Options), rules ...*rule) *gateway
 	if err != nil {
 		t.Fatal(err)
 	}
+	l = socket.Listener(l)
 	g := &gateway{t: t, address: l.Addr().String(), listener: l, view: &routes{}}
 	g.view.set(rules...)
 	o := forward.Options{

@@ -9,8 +9,8 @@
 // released. A request that may have been delivered is retried only if it is idempotent
 // and fully buffered. Package outlier keeps failing proxies out of rotation.
 //
-// One goroutine serves a client's connection, one more a body that is sent, and two a
-// tunnel. Everything that may take long has a limit of time, and nothing
+// One goroutine serves a client's connection, and one more a body that is sent. Tunnels run
+// on the event loops of package socket. Everything that may take long has a limit of time, and nothing
 // on this path asks the host or the store.
 package forward
 
@@ -28,6 +28,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -141,6 +142,9 @@ type Server struct {
 	queuesMu sync.RWMutex
 	queues   map[string]*wait.Queue // by routing
 
+	handoff chan *client // to a spare goroutine
+	spare   atomic.Int32
+
 	mu      sync.Mutex
 	clients map[*client]struct{}
 	closed  bool
@@ -152,7 +156,9 @@ type Server struct {
 // New returns a Server.
 func New(o Options) *Server {
 	o.Limits.defaults()
-	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}}
+	dialer := *o.Dialer
+	dialer.DialAddr, o.Dialer = socket.Dial, &dialer
+	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}, handoff: make(chan *client)}
 	s.end, s.kill = context.WithCancel(context.Background())
 	s.idle.init(o.Limits.IdlePerProxy, o.Limits.IdleUpstream, o.Routes.Current)
 	s.outliers = outlier.New(o.Ejection, o.Routes.Proxies)
@@ -165,7 +171,8 @@ func New(o Options) *Server {
 // Ejected counts the ejections and bans in force.
 func (s *Server) Ejected() int64 { return s.outliers.Ejected() }
 
-// Serve takes connections until the listener is closed.
+// Serve takes connections until the listener is closed. It is fastest with a
+// socket.Listener.
 func (s *Server) Serve(l net.Listener) error { return s.accept(l, false) }
 
 // ServeSOCKS is Serve for SOCKS5 clients.
@@ -192,7 +199,7 @@ func (s *Server) accept(l net.Listener, socks bool) error {
 		c := newClient(s, conn)
 		c.socks = socks
 		s.mu.Lock()
-		full := len(s.clients) >= s.Limits.Connections
+		c.excess = len(s.clients) >= s.Limits.Connections
 		if s.closed {
 			s.mu.Unlock()
 			_ = conn.Close()
@@ -202,22 +209,7 @@ func (s *Server) accept(l net.Listener, socks bool) error {
 		s.work.Add(1)
 		s.mu.Unlock()
 		s.Stats.Connections.Add(1)
-		go func() {
-			defer func() {
-				if !c.handed.Load() {
-					c.end()
-				}
-			}()
-			defer s.survive()
-			switch {
-			case full:
-				c.refuseConnection()
-			case socks:
-				c.serveSOCKS()
-			default:
-				c.serve()
-			}
-		}()
+		s.dispatch(c)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -214,6 +215,7 @@ func (c *client) direct(q *worker.Request, routing *worker.Routing) (*way, *refu
 		return nil, notConnected(err)
 	}
 	c.s.Stats.Direct.Add(1)
+	conn = socket.Adopt(conn)
 	w := &way{routing: routing.Name, to: q.Target, conn: newStream(conn, c.s.Limits.Idle), began: time.Now()}
 	c.use(conn)
 	return w, nil
