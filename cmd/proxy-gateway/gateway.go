@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +23,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/settings"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
@@ -64,6 +64,9 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	if len(s.Clients) > 0 {
 		if g.clients, err = clients.Load(s.Clients); err != nil {
 			return nil, err
+		}
+		for _, name := range g.clients.Padded() {
+			log.Warn("password begins or ends with whitespace, which is part of it", "client", name)
 		}
 	}
 	dialer := &upstream.Dialer{Allow: s.AllowUpstream, KeepAlive: -1, DialTimeout: s.DialTimeout, HandshakeTimeout: s.HandshakeTimeout}
@@ -117,7 +120,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 
 // trusting makes a configuration of TLS that trusts what a file has.
 func trusting(file string) (*tls.Config, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
