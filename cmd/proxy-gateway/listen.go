@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"sync"
+
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 )
 
 // door is the address for clients. Nobody listens there until it is opened: a client
@@ -70,7 +72,11 @@ func (d *door) close() {
 func listen(address string) (net.Listener, error) {
 	config := net.ListenConfig{KeepAlive: -1}
 	config.SetMultipathTCP(false)
-	return config.Listen(context.Background(), "tcp", address)
+	l, err := config.Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return socket.Listener(l), nil
 }
 
 // serve takes clients from the first valid snapshot on.
