@@ -3989,6 +3989,7 @@ type ListProxiesRequest struct {
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Query         string                 `protobuf:"bytes,5,opt,name=query,proto3" json:"query,omitempty"` // part of the ID, host:port, egress IP or owner; case-insensitive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4051,10 +4052,18 @@ func (x *ListProxiesRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListProxiesRequest) GetQuery() string {
+	if x != nil {
+		return x.Query
+	}
+	return ""
+}
+
 type ListProxiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Proxies       []*ProxyStatus         `protobuf:"bytes,1,rep,name=proxies,proto3" json:"proxies,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matching proxies on all pages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4101,6 +4110,13 @@ func (x *ListProxiesResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListProxiesResponse) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
 }
 
 type ProxyStatus struct {
@@ -5381,16 +5397,18 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x15ImportProxiesResponse\x12\x14\n" +
 	"\x05added\x18\x01 \x01(\rR\x05added\x12\x1c\n" +
 	"\trefreshed\x18\x02 \x01(\rR\trefreshed\x12\x1a\n" +
-	"\brejected\x18\x03 \x03(\tR\brejected\"\x82\x01\n" +
+	"\brejected\x18\x03 \x03(\tR\brejected\"\x98\x01\n" +
 	"\x12ListProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"u\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
+	"\x05query\x18\x05 \x01(\tR\x05query\"\x8b\x01\n" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xfa\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xfa\x03\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +

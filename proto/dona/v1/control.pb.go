@@ -2723,6 +2723,7 @@ type Exposure struct {
 	UnitDigest    []byte                 `protobuf:"bytes,5,opt,name=unit_digest,json=unitDigest,proto3" json:"unit_digest,omitempty"` // never the raw unit
 	UnixMs        int64                  `protobuf:"varint,6,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,7,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
+	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"` // number of units; 0 = 1. Set it only after an ack with exposure_counts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2802,6 +2803,13 @@ func (x *Exposure) GetUnixMs() int64 {
 func (x *Exposure) GetConfigVersion() uint64 {
 	if x != nil {
 		return x.ConfigVersion
+	}
+	return 0
+}
+
+func (x *Exposure) GetCount() uint32 {
+	if x != nil {
+		return x.Count
 	}
 	return 0
 }
@@ -2994,6 +3002,7 @@ type ReportAck struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	Dropped          uint32                 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // this host understands Exposure.count
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3040,6 +3049,13 @@ func (x *ReportAck) GetDropped() uint32 {
 		return x.Dropped
 	}
 	return 0
+}
+
+func (x *ReportAck) GetExposureCounts() bool {
+	if x != nil {
+		return x.ExposureCounts
+	}
+	return false
 }
 
 type StartRolloutRequest struct {
@@ -3768,6 +3784,8 @@ type AnalysisResult struct {
 	Provider       string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
 	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
 	HostId         string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                         // the host that evaluated the query
+	Bound          string                 `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`                                         // human-readable threshold
+	HasValue       bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                 // value was measured: percent for the built-in gate, milliseconds for built-in latency
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3856,6 +3874,20 @@ func (x *AnalysisResult) GetHostId() string {
 		return x.HostId
 	}
 	return ""
+}
+
+func (x *AnalysisResult) GetBound() string {
+	if x != nil {
+		return x.Bound
+	}
+	return ""
+}
+
+func (x *AnalysisResult) GetHasValue() bool {
+	if x != nil {
+		return x.HasValue
+	}
+	return false
 }
 
 type VariantStats struct {
@@ -6384,7 +6416,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\n" +
 	" \x01(\rR\x05count\x12\x1f\n" +
 	"\vload_report\x18\v \x01(\bR\n" +
-	"loadReport\"\xdc\x01\n" +
+	"loadReport\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -6393,7 +6425,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vunit_digest\x18\x05 \x01(\fR\n" +
 	"unitDigest\x12\x17\n" +
 	"\aunix_ms\x18\x06 \x01(\x03R\x06unixMs\x12%\n" +
-	"\x0econfig_version\x18\a \x01(\x04R\rconfigVersion\"\xae\x03\n" +
+	"\x0econfig_version\x18\a \x01(\x04R\rconfigVersion\x12\x14\n" +
+	"\x05count\x18\b \x01(\rR\x05count\"\xae\x03\n" +
 	"\n" +
 	"AuditEvent\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x17\n" +
@@ -6417,10 +6450,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
 	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
-	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"R\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"{\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xaa\a\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
+	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\"\xaa\a\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -6521,7 +6555,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xff\x01\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\xb2\x02\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -6530,7 +6564,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fchecked_unix\x18\x05 \x01(\x03R\vcheckedUnix\x12\x1a\n" +
 	"\bprovider\x18\x06 \x01(\tR\bprovider\x12'\n" +
 	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\x12\x17\n" +
-	"\ahost_id\x18\b \x01(\tR\x06hostId\"\x8b\x02\n" +
+	"\ahost_id\x18\b \x01(\tR\x06hostId\x12\x14\n" +
+	"\x05bound\x18\t \x01(\tR\x05bound\x12\x1b\n" +
+	"\thas_value\x18\n" +
+	" \x01(\bR\bhasValue\"\x8b\x02\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
