@@ -7,13 +7,20 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 )
+
+// changesPerMinute keeps a list with many dead proxies from flooding the terminal.
+const changesPerMinute = 20
 
 // console filters the logs of the host and the gateway, and learns their addresses from them.
 type console struct {
 	mu        sync.Mutex
 	out       Output
 	endpoints Endpoints
+
+	minute  time.Time // start of the current minute
+	changes int       // state changes in it
 }
 
 func (c *console) print(line string) {
@@ -44,9 +51,21 @@ func (c *console) hostLine(line string) {
 	case entry["@message"] == "serving" && entry["grpc"] != nil:
 		c.endpoints.Host = fmt.Sprint(entry["grpc"])
 	case entry["@message"] == "proxy state changed":
-		c.out.Progress(strings.TrimSuffix(fmt.Sprintf("%v (%v) is %v: %v", entry["address"], entry["proxy"], entry["to"], cmp.Or[any](entry["reason"], "")), ": "))
+		c.stateChange(strings.TrimSuffix(fmt.Sprintf("%v (%v) is %v: %v", entry["address"], entry["proxy"], entry["to"], cmp.Or[any](entry["reason"], "")), ": "))
 	case entry["@level"] == "error":
 		c.out.Progress("host: " + line)
+	}
+}
+
+// stateChange requires c.mu.
+func (c *console) stateChange(line string) {
+	if time.Since(c.minute) >= time.Minute {
+		c.minute, c.changes = time.Now(), 0
+	}
+	if c.changes++; c.changes <= changesPerMinute {
+		c.out.Progress(line)
+	} else if c.changes == changesPerMinute+1 {
+		c.out.Progress(`further state changes in this minute are not shown; see "dona pool proxies"`)
 	}
 }
 
