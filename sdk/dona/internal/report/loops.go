@@ -165,6 +165,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 		r.gap.Store(true)
 	}
 	b := &donav1.StatsBatch{Open: open}
+	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {
 		if len(b.Applied)+len(told) > maxApplied {
@@ -193,7 +194,8 @@ const sendTimeout = 10 * time.Second
 // forgot): then it goes on under a new id, and deliver returns true.
 func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	retry := backoff.Backoff{Random: r.cfg.Random}
-	items := uint64(len(b.Calls) + len(b.Abandoned) + len(b.Exposures) + len(b.Audits))
+	merged := mergedExposures(b)
+	items := merged + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
 	lose := func(why error) {
 		r.dropped.Add(items)
 		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
@@ -204,8 +206,13 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		cancel()
 		if err == nil {
 			lost := min(uint64(ack.GetDropped()), items)
-			r.reported.Add(items - lost)
-			r.dropped.Add(lost)
+			uncounted := uint64(0)
+			if r.counted = ack.GetExposureCounts(); !r.counted && merged > 0 { // a failover to an older host
+				uncounted = min(merged, items-lost)
+				r.gap.Store(true)
+			}
+			r.reported.Add(items - lost - uncounted)
+			r.dropped.Add(lost + uncounted)
 			if now := time.Now(); lost > 0 && now.Sub(r.told) >= tellPause {
 				r.told = now
 				r.cfg.Log.Warn("host dropped report items; check for clock skew over 5 s or a deleted service or variant", "items", lost, "of", items)
