@@ -11,6 +11,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/time/rate"
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/service"
@@ -62,11 +63,12 @@ func (x *exposures) drain() (all []*donav1.Exposure, dropped int) {
 }
 
 // Run reports exposures as actor and evicts idle services until ctx is cancelled. Lost
-// exposures skip a sequence number, which records a gap in the audit log.
+// exposures are logged but leave no gap in the sequence: a gap would cast doubt on the
+// residency attestations of every service in the next report.
 func (e *Evaluator) Run(ctx context.Context, actor string, log hclog.Logger) {
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
-	id, sequence, failing := "ofrep-"+rand.Text(), uint64(0), false
+	id, sequence, warnings := rand.Text(), uint64(0), rate.Sometimes{Interval: time.Minute}
 	for {
 		select {
 		case <-ctx.Done():
@@ -76,15 +78,15 @@ func (e *Evaluator) Run(ctx context.Context, actor string, log hclog.Logger) {
 		e.evictIdle()
 		all, dropped := e.exposures.drain()
 		if dropped > 0 {
-			sequence++
+			warnings.Do(func() { log.Warn("too many flag exposures; dropping some", "count", dropped) })
 		}
 		for items := range slices.Chunk(all, limits.StatsItems) {
 			sequence++
 			_, _, err := e.Reports.Take(ctx, service.Reporter{Actor: actor}, &donav1.StatsBatch{ReporterId: id, Sequence: sequence, Exposures: items})
-			if err != nil && !failing && ctx.Err() == nil {
-				log.Warn("cannot record flag exposures; dropping them until the store recovers", "error", err)
+			if err != nil && ctx.Err() == nil {
+				id, sequence = rand.Text(), 0
+				warnings.Do(func() { log.Warn("cannot record flag exposures; dropping them", "error", err) })
 			}
-			failing = err != nil
 		}
 	}
 }

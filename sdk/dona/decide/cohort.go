@@ -19,6 +19,15 @@ type bucketing struct {
 	size      uint32 // number of positions
 }
 
+// includes reports whether a request is in the cohort of the positions below limit.
+func (b *bucketing) includes(e *evaluation, limit uint32) bool {
+	if limit == b.size && b.attribute == "" { // 100% requires no unit
+		return true
+	}
+	position, ok := b.position(e)
+	return ok && position < limit
+}
+
 // position returns a number below b.size. ok is false if the request has nothing to hash.
 func (b *bucketing) position(e *evaluation) (position uint32, ok bool) {
 	if b.attribute == "" {

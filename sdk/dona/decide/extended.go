@@ -128,8 +128,7 @@ func (p *Program) test(c *condition, e *evaluation) (v match.Verdict) {
 			v = c.matcher.Literal(e.req.Unit)
 		}
 	case subjectCohort:
-		position, ok := c.bucketing.position(e)
-		v = verdictOf(ok && position < c.limit || c.limit == c.bucketing.size && c.bucketing.attribute == "")
+		v = verdictOf(c.bucketing.includes(e, c.limit))
 	case subjectSegment:
 		v = p.testSegment(c.target.extended, e)
 	case subjectFlag:

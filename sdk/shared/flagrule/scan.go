@@ -75,7 +75,8 @@ func (s *scanner) word(stop string) string {
 
 // values consumes a list separated by commas.
 func (s *scanner) values(operator donav1.Condition_Operator) (values []string) {
-	if s.atResult() {
+	// "and" followed by a condition is not a value, but the country code AND is.
+	if ahead := *s; s.atResult() || ahead.keyword("and") && ahead.peek(",") != "" && !isAnd(ahead.peek(",")) {
 		s.fail("a value is missing after the operator")
 	}
 	for s.err == nil {
