@@ -319,6 +319,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("sessions", h.sessions.Run)
 	loop("plugin inventory", h.runPluginInventory)
 	loop("rollouts", critical(h.rollouts.Run))
+	loop("rollout series", h.rollouts.RunSampler)
 	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)
 	loop("ofrep", h.runOFREP)

@@ -35,7 +35,7 @@ func (c *caller) authorize(req any) error {
 	}
 	var service string
 	switch r := req.(type) {
-	case *donav1.ListServicesRequest: // the handler filters the response
+	case *donav1.ListServicesRequest, *donav1.ListServiceSummariesRequest: // the handler filters the response
 		return nil
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
 		return nil

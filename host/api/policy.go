@@ -195,6 +195,13 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_RevokeIdentity_FullMethodName:    admin(),
 	donav1.HostAdmin_ReinstateIdentity_FullMethodName: admin(),
 
+	donav1.Insights_ListServiceSummaries_FullMethodName: admin(Viewer, Deployer),
+	donav1.Insights_ListRollouts_FullMethodName:         admin(Viewer, Deployer),
+	donav1.Insights_GetRollout_FullMethodName:           admin(Viewer, Deployer),
+	donav1.Insights_ListAuditEntries_FullMethodName:     admin(Viewer, Deployer),
+	donav1.Insights_GetEvidence_FullMethodName:          admin(Viewer, Deployer),
+	donav1.Insights_Explain_FullMethodName:              admin(Viewer, Deployer),
+
 	donav1.Access_CreateApiToken_FullMethodName: admin(),
 	donav1.Access_ListApiTokens_FullMethodName:  admin(),
 	donav1.Access_RevokeApiToken_FullMethodName: admin(),

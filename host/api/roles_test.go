@@ -55,7 +55,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
 		watches  = "WatchConfig WatchIngress GetDrainStatus "
-		reads    = "GetStatus WatchStatus ListServices ListArtifacts ListReleases GetAttestation "
+		reads    = "GetStatus WatchStatus ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability "
 		deployer = reads + "SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
@@ -108,7 +108,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("GetStatus WatchStatus ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("GetStatus WatchStatus ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m
@@ -121,7 +121,7 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 	fatal(t, err)
 	token, everything := s.newToken("deployer", "web", "pr-*").Token, s.newToken("deployer", "*").Token
 	for method, rule := range api.Policy {
-		if name := path.Base(method); slices.Contains(rule.Roles, api.Deployer) && scopedRequests[name] == "" && name != "ListServices" {
+		if name := path.Base(method); slices.Contains(rule.Roles, api.Deployer) && scopedRequests[name] == "" && name != "ListServices" && name != "ListServiceSummaries" {
 			t.Errorf("%s is missing from scopedRequests", name)
 		}
 	}
@@ -129,6 +129,9 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 	for _, u := range []*user{s.login(token), s.login("/ns/shop/sa/ci")} {
 		if list, err := u.json(controlPlane+"ListServices", ""); list != `{"services":["pr-7","web"]}` {
 			t.Errorf("ListServices: %s, %v", list, err)
+		}
+		if list, err := u.json(donav1.Insights_ListServiceSummaries_FullMethodName, ""); strings.Contains(list, "web2") || !strings.Contains(list, `"total":2`) {
+			t.Errorf("ListServiceSummaries: %s, %v", list, err)
 		}
 		for transport, call := range u.transports() {
 			for name, body := range scopedRequests {

@@ -126,6 +126,7 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterWorkerControlPlaneServer(server, controlplanev1.UnimplementedWorkerControlPlaneServer{})
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
+	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
 	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)

@@ -55,6 +55,8 @@ type Options struct {
 	// what follows a rollout ends with it. An error stops the end: it must be one
 	// of the store's, never an opinion.
 	Ended func(tx store.Tx, service string, end End) error
+	// Changed is called likewise for every transition after the start.
+	Changed func(tx store.Tx, t Transition) error
 }
 
 // End is how a rollout ended.
@@ -373,6 +375,9 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if err := c.o.Audit.Append(tx, service, transitionEntry(s, d, next, actor)); err != nil {
+		return nil, err
+	}
+	if err := c.announce(tx, service, s, d, next, actor); err != nil {
 		return nil, err
 	}
 	if !d.Next.Phase.Live() && c.o.Ended != nil {

@@ -90,6 +90,9 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	if receiver == "Access" {
 		receiver = "accessServer"
 	}
+	if receiver == "Insights" {
+		receiver = "insightsServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}
