@@ -123,16 +123,17 @@ func TestXDSWarmsClustersBeforeRoutingToThem(t *testing.T) {
 	ads.expect("web/_all", 1)
 	_, err := e.client.SetWeights(ctx(t), &donav1.SetWeightsRequest{Service: "web", Shares: []*donav1.VariantShare{{Variant: "v1", BasisPoints: 10_000}}})
 	fatal(t, err)
-	if routes := ads.expect("web/_all", 1).Resources[0].Value; bytes.Index(routes, []byte("web/v1")) < bytes.Index(routes, []byte("web/_all")) {
+	warm := ads.expect("web/_all", 1)
+	if routes := warm.Resources[0].Value; bytes.Index(routes, []byte("web/v1")) < bytes.Index(routes, []byte("web/_all")) {
 		t.Errorf("the new cluster does not follow the old route: %q", routes)
 	}
-	req := subscription("", edsType, "web/v1")
-	for r := (&discoveryv3.DiscoveryResponse{}); ; req.ResponseNonce = r.Nonce {
-		fatal(t, ads.SendMsg(req))
-		if r = ads.expect("web/_all", 0); r.TypeUrl == rdsType {
-			break
-		}
-	}
+	routes, endpoints := subscription("", rdsType, "web"), subscription("", edsType, "web/_none", "web/_all", "web/v1")
+	routes.ResponseNonce = warm.Nonce
+	fatal(t, ads.SendMsg(routes))
+	fatal(t, ads.SendMsg(endpoints))
+	endpoints.ResponseNonce = ads.expect("clusterName", 3).Nonce
+	fatal(t, ads.SendMsg(endpoints))
+	ads.expect("web/_all", 0)
 }
 
 func TestXDSAnswersEveryName(t *testing.T) {

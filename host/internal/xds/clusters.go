@@ -43,13 +43,13 @@ func (c *config) checkPlan() {
 	case algorithm == donav1.Algorithm_ALGORITHM_PEAK_EWMA:
 		c.warn("balance by active requests only: xDS has no peak EWMA")
 	case c.hashHeader() != "":
-		c.warn("hash the %s metadata without a load bound, and pick different endpoints than the SDK", c.hashHeader())
+		c.warn("hash the %s metadata differently from the SDK and without a load bound; grpcio before 1.83 uses round robin", c.hashHeader())
 	case algorithm == donav1.Algorithm_ALGORITHM_CONSISTENT_HASH:
 		c.warn("use round robin: the hash attribute cannot be a gRPC metadata key")
 	}
 }
 
-func (c *config) cluster(name string) *clusterv3.Cluster {
+func (c *config) cluster(name string, ring bool) *clusterv3.Cluster {
 	out := &clusterv3.Cluster{
 		Name:                 name,
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS},
@@ -59,7 +59,7 @@ func (c *config) cluster(name string) *clusterv3.Cluster {
 		CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{MaxRequests: wrapperspb.UInt32(math.MaxInt32)}}},
 	}
 	switch algorithm := c.plan.GetAlgorithm(); {
-	case c.hashHeader() != "":
+	case ring:
 		out.LbPolicy = clusterv3.Cluster_RING_HASH
 	case algorithm == donav1.Algorithm_ALGORITHM_LEAST_CONNECTIONS, algorithm == donav1.Algorithm_ALGORITHM_PEAK_EWMA:
 		out.LoadBalancingPolicy = firstSupported(pack(&wrrv3.WrrLocality{EndpointPickingPolicy: firstSupported(
@@ -84,8 +84,8 @@ func firstSupported(policies ...*anypb.Any) *clusterv3.LoadBalancingPolicy {
 // that cannot connect to the variant therefore fails over, and its load report shows it.
 // A variant without eligible endpoints has only the fallback, which makes it safe for a
 // client to apply new routes and new endpoints in either order.
-func (c *config) assignment(name, variant string) *endpointv3.ClusterLoadAssignment {
-	b := localityBuilder{config: c, listed: map[netip.AddrPort]bool{}}
+func (c *config) assignment(name, variant string, ring bool) *endpointv3.ClusterLoadAssignment {
+	b := localityBuilder{config: c, ring: ring, listed: map[netip.AddrPort]bool{}}
 	if own := c.eligible[variant]; own != nil {
 		b.addTiers(own, directLocality)
 		b.addTiers(c.fallback(variant), failoverLocality)
@@ -98,6 +98,7 @@ func (c *config) assignment(name, variant string) *endpointv3.ClusterLoadAssignm
 // localityBuilder avoids duplicate addresses and gaps in priorities, which clients reject.
 type localityBuilder struct {
 	*config
+	ring       bool
 	listed     map[netip.AddrPort]bool
 	priority   uint32
 	localities []*endpointv3.LocalityLbEndpoints
@@ -141,7 +142,6 @@ func (b *localityBuilder) addPriority(endpoints []endpoint, label string, tier u
 		class         int // the weights in a class differ by a factor of at most 1.42
 	}
 	groups := map[group]*endpointv3.LocalityLbEndpoints{}
-	ring := b.hashHeader() != ""
 	for _, e := range endpoints {
 		key := group{variant: e.variant, class: int(math.Round(2 * math.Log2(heaviest/e.weight)))}
 		if len(b.plan.GetGroupWeights()) > 0 {
@@ -156,7 +156,7 @@ func (b *localityBuilder) addPriority(endpoints []endpoint, label string, tier u
 			groups[key], b.localities = locality, append(b.localities, locality)
 		}
 		member, weight := lbEndpoint(e.address), uint32(max(1, math.Round(heaviestWeight*e.weight/heaviest)))
-		if ring { // the ring multiplies the two weights
+		if b.ring { // the ring multiplies the two weights
 			member.LoadBalancingWeight, locality.LoadBalancingWeight.Value = wrapperspb.UInt32(weight), 1
 		} else {
 			locality.LoadBalancingWeight.Value += weight

@@ -14,7 +14,7 @@ const (
 	// splitBytes keeps responses below the clients' default limit of 4 MiB.
 	splitBytes = 2 << 20
 	// warmTimeout is how long new routes wait for a client to load their clusters.
-	warmTimeout = 5 * time.Second
+	warmTimeout = 10 * time.Second
 )
 
 // push sends the resources that differ from what the client was last sent.
@@ -70,12 +70,10 @@ func (st *stream) pushKind(k kind) error {
 // render returns the resource that a watch should have now. It marks the watch as
 // current unless that is an intermediate version.
 func (st *stream) render(k kind, w *watch) resource {
-	t, key := w.target, resourceKey{kind: k, name: w.name}
+	t, key := w.target, resourceKey{kind: k, name: w.name, legacy: st.legacy}
 	if k == rds {
-		key.legacyMatchers = st.legacyMatchers
-		if st.warming(t) {
-			key.warm = strings.Join(t.config.routedVariants(), " ")
-			return t.routed.resource(key)
+		if routes, needed := st.warmUp(w, key); needed {
+			return routes
 		}
 		t.routed, t.warmUntil = t.config, time.Time{}
 	}
@@ -83,27 +81,30 @@ func (st *stream) render(k kind, w *watch) resource {
 	return t.config.resource(key)
 }
 
-// warming reports whether the client must keep its old routes until it has loaded the
-// clusters of the new ones. grpc-go can fail calls if it gets both in one update. The old
-// routes are safe meanwhile, because their endpoints are updated without delay.
-func (st *stream) warming(t *target) bool {
+// warmUp returns the old routes, with references to the clusters of the new ones, until
+// the client has loaded them. grpc-go can fail calls if one update both adds a cluster and
+// routes to it. The old routes are safe meanwhile: their endpoints are updated without delay.
+func (st *stream) warmUp(w *watch, key resourceKey) (routes resource, needed bool) {
+	t := w.target
 	if t.routed == nil {
-		return false
+		return routes, false
 	}
-	old := append(t.routed.routedVariants(), t.routed.fallbacks...)
-	cold := slices.ContainsFunc(t.config.routedVariants(), func(variant string) bool {
-		if slices.Contains(old, variant) {
-			return false
-		}
-		// A subscription that predates the warm-up may be about to end.
-		w := st.find(eds, t.config.clusterName(variant))
-		return t.warmUntil.IsZero() || w == nil || w.unacked != 0
-	})
-	if cold && t.warmUntil.IsZero() {
+	old := t.routed.routedVariants()
+	added := slices.DeleteFunc(t.config.routedVariants(), func(variant string) bool { return slices.Contains(old, variant) })
+	if len(added) == 0 {
+		return routes, false
+	}
+	if t.warmUntil.IsZero() {
 		t.warmUntil = time.Now().Add(warmTimeout)
 		time.AfterFunc(warmTimeout, func() { st.update(st.ctx, func() error { return nil }) })
 	}
-	return cold && time.Now().Before(t.warmUntil)
+	key.warm = strings.Join(added, " ")
+	routes = t.routed.resource(key)
+	loading := w.digest != routes.digest || w.unacked != 0 || slices.ContainsFunc(append(old, added...), func(variant string) bool {
+		endpoints := st.find(eds, t.config.clusterName(variant))
+		return endpoints == nil || endpoints.unacked != 0
+	})
+	return routes, loading && time.Now().Before(t.warmUntil)
 }
 
 func (st *stream) send(k kind, resources Response) error {

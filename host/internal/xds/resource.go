@@ -51,10 +51,10 @@ type resource struct {
 }
 
 type resourceKey struct {
-	kind           kind
-	name           string
-	warm           string // rds: more variants to keep warm, separated by spaces
-	legacyMatchers bool   // rds
+	kind   kind
+	name   string
+	warm   string // rds: variants to load in advance, separated by spaces
+	legacy bool   // see isLegacy
 }
 
 // resource encodes a resource on first use. Every cluster name has one, so a cluster
@@ -66,16 +66,17 @@ func (c *config) resource(key resourceKey) resource {
 		return r
 	}
 	var m proto.Message
+	ring := c.hashHeader() != "" && !key.legacy
 	switch key.kind {
 	case lds:
 		m = c.listener()
 	case rds:
-		m = c.routeConfiguration(append(strings.Fields(key.warm), c.fallbacks...), key.legacyMatchers)
+		m = c.routeConfiguration(strings.Fields(key.warm), key.legacy)
 	case cds:
-		m = c.cluster(key.name)
+		m = c.cluster(key.name, ring)
 	default:
 		_, variant, _ := strings.Cut(key.name, "/")
-		m = c.assignment(key.name, variant)
+		m = c.assignment(key.name, variant, ring)
 	}
 	data := encode(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{pack(m)}})
 	r := resource{data, sha256.Sum256(data)}

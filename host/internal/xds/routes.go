@@ -33,24 +33,24 @@ func (c *config) listener() *listenerv3.Listener {
 
 // routeConfiguration ends with unreachable routes to the warm variants, which make
 // clients load those clusters before they receive traffic.
-func (c *config) routeConfiguration(warm []string, legacyMatchers bool) *routev3.RouteConfiguration {
+func (c *config) routeConfiguration(warm []string, legacy bool) *routev3.RouteConfiguration {
 	host := &routev3.VirtualHost{Name: c.service, Domains: []string{"*"}}
 	for _, r := range c.routes {
-		host.Routes = append(host.Routes, c.route(r, legacyMatchers))
+		host.Routes = append(host.Routes, c.route(r, legacy))
 	}
 	for _, variant := range warm {
-		host.Routes = append(host.Routes, c.route(route{split: only(variant)}, legacyMatchers))
+		host.Routes = append(host.Routes, c.route(route{split: only(variant)}, legacy))
 	}
 	return &routev3.RouteConfiguration{Name: c.service, VirtualHosts: []*routev3.VirtualHost{host}}
 }
 
-func (c *config) route(r route, legacyMatchers bool) *routev3.Route {
+func (c *config) route(r route, legacy bool) *routev3.Route {
 	out := &routev3.Route{
 		Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{}},
 		Action: &routev3.Route_Route{Route: c.action(r.split)},
 	}
 	for _, h := range r.headers {
-		out.Match.Headers = append(out.Match.Headers, h.matcher(legacyMatchers))
+		out.Match.Headers = append(out.Match.Headers, h.matcher(legacy))
 	}
 	if r.deny {
 		out.TypedPerFilterConfig = map[string]*anypb.Any{faultFilter: pack(&faultv3.HTTPFault{Abort: &faultv3.FaultAbort{

@@ -45,10 +45,10 @@ type Client struct {
 // stream is the state of one ADS stream. Whichever goroutine changes it sends the update.
 type stream struct {
 	Client
-	server         *Server
-	ctx            context.Context
-	fail           context.CancelCauseFunc
-	legacyMatchers bool
+	server *Server
+	ctx    context.Context
+	fail   context.CancelCauseFunc
+	legacy bool
 
 	mu      sync.Mutex
 	targets []*target
@@ -71,7 +71,7 @@ type watch struct {
 // Serve runs a stream whose first request has been read. The handler must return as soon
 // as Serve does, which releases a blocked send or receive.
 func (s *Server) Serve(ctx context.Context, c Client, first *discoveryv3.DiscoveryRequest) error {
-	st := &stream{Client: c, server: s, legacyMatchers: strings.Contains(first.GetNode().GetUserAgentName(), "C-core")}
+	st := &stream{Client: c, server: s, legacy: isLegacy(first.GetNode().GetUserAgentVersion())}
 	st.ctx, st.fail = context.WithCancelCause(ctx)
 	st.blocked = time.AfterFunc(sendTimeout, func() {
 		st.fail(refusal.New(refusal.Exhausted, "the client has not read from this stream for %s", sendTimeout))
@@ -83,6 +83,15 @@ func (s *Server) Serve(ctx context.Context, c Client, first *discoveryv3.Discove
 		st.denyEverything()
 	}
 	return context.Cause(st.ctx)
+}
+
+// isLegacy reports whether a client is based on a gRPC C core older than 1.83, the oldest
+// release tested with a ring hash. Release 1.51 crashes on one, and lacks string_match.
+func isLegacy(userAgentVersion string) bool {
+	const coreOf183 = 56
+	var major int
+	_, err := fmt.Sscanf(userAgentVersion, "C-core %d", &major)
+	return err == nil && major < coreOf183
 }
 
 // run ends the stream if f fails or panics.
