@@ -74,7 +74,7 @@ var layouts = map[string][]string{
 	bare + ` "al" "p%w"`:                                    {"al:p%w@192.0.2.1:80", "al:p%25w@192.0.2.1:80"},
 	bare + ` "al" "a,b:1;c;"`:                               {"192.0.2.1:80:al:a,b:1;c;", `192.0.2.1,80,al,"a,b:1;c;"`},
 	bare + ` "al" "#x"`:                                     {"192.0.2.1\t80\tal\t#x", "ip\tport\tuser\tpass\n192.0.2.1\t80\tal\t#x"},
-	bare + ` "john.doe" "12,x"`:                             {"john.doe:12,x@192.0.2.1:80"},
+	bare + ` "john.doe" "12@,x"`:                            {"john.doe:12@,x@192.0.2.1:80"},
 	"socks5://" + bare:                                      {"192.0.2.1:80:SOCKS5"},
 	`[2001:db8::1]:80 "al" "pw"`:                            {"2001:db8::1,80,al,pw", "al:pw:[2001:db8::1]:80", "[2001:db8::1]:80:al:pw"},
 	`gate.example:80 "al" "p:w"`:                            {"al:p:w:gate.example:80", "gate.example:80@al:p:w"},

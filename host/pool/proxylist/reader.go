@@ -202,7 +202,8 @@ func startsLogin(first, line string) bool {
 		first = rest
 	}
 	username, password, _ := strings.Cut(first, ":")
-	return split(line).encoded && !strings.Contains(password, "@") && !strings.HasPrefix(username, "[") && hostRank(username) < manyLabels
+	complete := strings.Contains(password, "@") && (split(first).encoded || containsAddress.MatchString(password))
+	return !complete && split(line).encoded && !strings.HasPrefix(username, "[") && hostRank(username) < manyLabels
 }
 
 // add records the result of parsing the current line or item.

@@ -258,8 +258,6 @@ func blocks(data []byte, is func(string) bool, most int, what string) error {
 	switch {
 	case len(bytes.TrimSpace(data)) == 0:
 		return errors.New("is empty")
-	case bytes.Contains(data, []byte("-----\r")):
-		return errors.New("has Windows line endings; convert them to LF")
 	}
 	n := 0
 	for rest := data; ; {

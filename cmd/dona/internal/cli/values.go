@@ -59,6 +59,9 @@ func (a *app) wrapFlags(cmd *cobra.Command) {
 		if _, done := f.Value.(*userValue); done || slices.Contains(repeatable, f.Value.Type()) {
 			return
 		}
+		if f.DefValue == "0s" {
+			f.DefValue = "0" // which help omits
+		}
 		if !a.completing {
 			f.Value = &once{Value: f.Value}
 		}
