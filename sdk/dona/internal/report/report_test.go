@@ -469,11 +469,12 @@ func TestReportSurvivesCertificateExpiry(t *testing.T) {
 func TestDroppedDecisionsSkipASequenceNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box, p := &inbox{}, program(t)
+		box.answer = func(int) error { time.Sleep(time.Second); return nil }
 		r := start(box)
 		res := p.Decide(&decide.Request{})
 		for _, decisions := range []int{1, 1000, 1} { // 1,000 request IDs do not fit a batch
 			r.Decision(p, &res, "", "")
-			synctest.Wait() // the queue is now drained by a timer
+			time.Sleep(1500 * time.Millisecond) // the sender is now waiting for the host
 			for i := range decisions {
 				r.Decision(p, &res, "", time.Duration(i).String())
 			}
