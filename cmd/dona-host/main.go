@@ -34,9 +34,16 @@ const (
 	exitInterrupted = 130
 )
 
+// gcPercent is below Go's default of 100, because the stacks of idle streams count towards
+// the heap's growth target and are about as large as the live heap.
+const gcPercent = 80
+
 func main() {
 	builtin.Dispatch() // a plugin's process never gets past this line
 	pid1.Supervise()
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 

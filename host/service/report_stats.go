@@ -15,7 +15,7 @@ import (
 const (
 	// statsDelay is how long a busy host buffers the statistics of a service without a
 	// running rollout. Writing them costs many times more than the rest of a report.
-	statsDelay = time.Second
+	statsDelay = 2 * time.Second
 	// maxBufferedStats bounds the buffer, in items.
 	maxBufferedStats   = 200_000
 	servicesPerStatsTx = 16
