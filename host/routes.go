@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/rest"
+	"github.com/dodona-project/dodona/sdk/shared/console"
 )
 
 // apiRoutes are the handlers that depend on the edge, which is replaced when the host
@@ -90,6 +91,7 @@ func (h *Host) opsRoutes() *http.ServeMux {
 // allRoutes are the routes of http.listen, which is served only once there is an edge.
 func (h *Host) allRoutes() *http.ServeMux {
 	mux := h.opsRoutes()
+	console.Mount(mux)
 	rpc := h.sameOrigin(func(w http.ResponseWriter, r *http.Request) { h.routes.Load().edge.HTTP.ServeHTTP(w, r) })
 	for method := range api.Policy {
 		mux.Handle(method, rpc)
