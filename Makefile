@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip microsocks nginx node npm openssl python3 squid tinyproxy valkey-sentinel valkey-server
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores.

@@ -2,18 +2,14 @@ package host
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -36,6 +32,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/cluster"
+	"github.com/dodona-project/dodona/host/internal/notify"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/rest"
 	"github.com/dodona-project/dodona/host/pool/supply"
@@ -94,6 +91,8 @@ type Host struct {
 	alarms      alarm.Set
 	pluginState pluginState
 	cluster     *cluster.Node
+	receivers   notify.Config
+	notifier    *notify.Notifier
 
 	waits atomic.Pointer[string] // why the host still waits for its store; nil = it does not
 	lost  func() snapshot.Gap    // what a fault of the store may have taken after clients have seen it
@@ -134,6 +133,9 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
 	}
 	if err := h.loadRoles(); err != nil {
+		return nil, err
+	}
+	if err := h.loadReceivers(); err != nil {
 		return nil, err
 	}
 	if err := h.openIdentity(); err != nil {
@@ -229,13 +231,16 @@ func (h *Host) wire() (err error) {
 	if err != nil {
 		return err
 	}
+	h.notifier = h.newNotifier()
 	h.rollouts = rollout.New(rollout.Options{
 		Store: actions, Service: h.plane, Audit: h.ledger, Analyzer: rollout.OverPlugins(measure, measure.OwnVerdict), HostID: h.id,
 		Heartbeat: h.config.Heartbeat, Logger: h.log, Registerer: h.metrics,
+		Changed: h.notifier.RolloutChanged,
 		Ended: func(tx store.Tx, service string, end rollout.End) error {
 			return h.delivery.RolloutEnded(tx, service, end)
 		},
 	})
+	h.metrics.MustRegister(h.rollouts.ServiceMetrics(h.config.MetricsMaxServices))
 	h.delivery = delivery.New(delivery.Options{
 		Store: actions, Plane: h.plane, Audit: h.ledger, Rollouts: h.rollouts, HostID: h.id, Logger: h.log, Registerer: h.metrics,
 	})
@@ -320,6 +325,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("plugin inventory", h.runPluginInventory)
 	loop("rollouts", critical(h.rollouts.Run))
 	loop("rollout series", h.rollouts.RunSampler)
+	loop("notifications", h.notifier.Run)
 	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)
 	loop("ofrep", h.runOFREP)
@@ -467,27 +473,4 @@ func (h *Host) collect(ctx context.Context) error {
 			}
 		}
 	}
-}
-
-// hostID names this host in audit entries and leases. It stays with the data
-// directory.
-func hostID(dataDir string) (string, error) {
-	name := filepath.Join(dataDir, "host.id")
-	text, err := os.ReadFile(name)
-	if err == nil {
-		id := strings.TrimSpace(string(text))
-		if _, err := hex.DecodeString(id); err != nil || len(id) != 16 {
-			return "", fmt.Errorf("%w: %s does not contain a host ID of 16 hex digits; remove it to generate a new one", store.ErrRefused, name)
-		}
-		return id, nil
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return "", err
-	}
-	var b [8]byte
-	if _, err := rand.Read(b[:]); err != nil {
-		return "", err
-	}
-	id := hex.EncodeToString(b[:])
-	return id, datadir.WriteFile(name, []byte(id+"\n"))
 }

@@ -53,6 +53,9 @@ type Config struct {
 	LogLevel string
 	LogJSON  bool
 
+	NotificationsFile  string // empty = none
+	MetricsMaxServices int
+
 	RolesFile    string   // maps SPIFFE IDs to roles; empty = none
 	AllowedHosts []string // lower case
 
@@ -357,7 +360,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, slices.Concat(auditSettings(), accessSettings(), identitySettings(), controlPlane())...)
+	}, slices.Concat(auditSettings(), accessSettings(), monitoringSettings(), identitySettings(), controlPlane())...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.

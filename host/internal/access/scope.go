@@ -43,13 +43,21 @@ func (s Scope) check(role string) error {
 		return refusal.Field("services", "must list 1 to %d services for a deployer or evaluator, got %d", maxScope, len(s))
 	}
 	for i, pattern := range s {
-		name, wild := strings.CutSuffix(pattern, "*")
-		if wild {
-			name += "x"
+		if err := refusal.Check(fmt.Sprintf("services[%d]", i), CheckPattern(pattern)); err != nil {
+			return err
 		}
-		if limits.Service(name) != nil {
-			return refusal.Field(fmt.Sprintf("services[%d]", i), "must be a service name or a prefix that ends in *, got %s", limits.QuoteOrEmpty(pattern))
-		}
+	}
+	return nil
+}
+
+// CheckPattern validates one item of a Scope.
+func CheckPattern(pattern string) error {
+	name, wild := strings.CutSuffix(pattern, "*")
+	if wild {
+		name += "x"
+	}
+	if limits.Service(name) != nil {
+		return fmt.Errorf("must be a service name or a prefix that ends in *, got %s", limits.QuoteOrEmpty(pattern))
 	}
 	return nil
 }
