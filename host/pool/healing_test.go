@@ -88,7 +88,12 @@ func TestTrafficDrivesHealth(t *testing.T) {
 		}
 
 		send(failure(ids[0], controlplanev1.Outcome_VERDICT_EJECTED), failure(ids[1], controlplanev1.Outcome_VERDICT_EJECTED))
+		unreachable := failure(ids[2], controlplanev1.Outcome_VERDICT_EJECTED)
+		unreachable.Stage = controlplanev1.Outcome_STAGE_DIAL
+		send(unreachable)
+		c.expectState(ids[2], ownership.Suspect)
 		passChecks(5)
+		c.expectState(ids[2], ownership.Available)
 		c.expectState(ids[0], ownership.Suspect)
 		if got := c.proxy(ids[0]).LastError; got != "ejected by w1 after failed requests (status 503)" {
 			t.Errorf("error %q", got)

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -63,7 +62,7 @@ func (p *Pool) applyEvidence(tx store.Tx, have *published, proxy *statev1.ProxyS
 	now := tx.Now().UnixMilli()
 	switch {
 	case e.Ejected != nil:
-		h = health.Eject(h, now, time.Duration(e.Ejected.EjectedMs)*time.Millisecond, ejectionReason(worker, e.Ejected))
+		h = health.Eject(h, now, e.Ejected, ejectionReason(worker, e.Ejected))
 	case e.Restored:
 		h = health.Restore(h, now)
 	case e.Failing && proxy.State == ownership.Available:

@@ -77,10 +77,15 @@ func attribute(evidence map[string]Evidence, failures, batch []*controlplanev1.O
 }
 
 // Eject makes an available proxy suspect, and keeps checks from restoring it: a proxy can
-// pass them and still fail every request. p is not changed.
-func Eject(p Proxy, nowMs int64, duration time.Duration, reason string) Proxy {
+// pass them and still fail every request. Dial failures are exempt, because a check covers
+// them. p is not changed.
+func Eject(p Proxy, nowMs int64, o *controlplanev1.Outcome, reason string) Proxy {
 	next := Doubt(p)
-	next.Health.EjectedUntilMs = nowMs + (min(duration, maxEjection) + trialWindow).Milliseconds()
+	var hold time.Duration
+	if o.Stage != controlplanev1.Outcome_STAGE_DIAL {
+		hold = min(time.Duration(o.EjectedMs)*time.Millisecond, maxEjection) + trialWindow
+	}
+	next.Health.EjectedUntilMs = max(next.Health.EjectedUntilMs, nowMs+hold.Milliseconds())
 	next.Health.LastError = reason
 	return next
 }

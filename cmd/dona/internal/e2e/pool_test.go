@@ -176,8 +176,8 @@ routings: [{name: all, upstreams: [{name: vendor}], targetPolicy: {allowPrivate:
 	}
 }
 
+// The subtests are CPU-bound, so they run beside each other but not beside other tests.
 func TestPoolServeHeals(t *testing.T) {
-	t.Parallel()
 	respond := func(status int) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 	}
