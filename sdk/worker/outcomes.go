@@ -21,8 +21,9 @@ const (
 	// counted, so that no request ever waits for a host.
 	MaxOutcomes = 65_536
 
-	maxBatches  = 16          // in one call
-	sendEvery   = time.Second // less when a batch is full
+	maxBatches  = 16                     // in one call
+	sendEvery   = time.Second            // less when a batch is full
+	busyEvery   = 100 * time.Millisecond // while there are several batches to share a call
 	maxHostName = 253
 )
 
@@ -149,11 +150,14 @@ func (s *session) sendOutcomes(ctx context.Context) error {
 			}
 			return context.Cause(ctx)
 		}
+		before := m.sequence
 		err := m.send(ctx)
 		switch {
 		case err == nil:
 			retry.Applied()
-			wait, more = sendEvery, q.more
+			if wait, more = sendEvery, q.more; m.sequence > before+1 {
+				wait, more = busyEvery, nil
+			}
 		case ctx.Err() != nil: // above
 		case ending(err):
 			return fmt.Errorf("report outcomes: %w", err)
@@ -242,13 +246,16 @@ func (s *session) deliver(ctx context.Context, avoid int, batches []*controlplan
 
 func (s *session) newBatch(sequence uint64, list []Outcome) *controlplanev1.OutcomeBatch {
 	b := &controlplanev1.OutcomeBatch{WorkerId: s.w.config.WorkerID, SessionId: s.id, Sequence: sequence}
-	for _, o := range list {
-		b.Outcomes = append(b.Outcomes, &controlplanev1.Outcome{
+	messages := make([]controlplanev1.Outcome, len(list))
+	b.Outcomes = make([]*controlplanev1.Outcome, len(list))
+	for i, o := range list {
+		b.Outcomes[i] = &messages[i]
+		messages[i] = controlplanev1.Outcome{
 			ProxyId: o.ProxyID, Routing: o.Routing, Stage: o.Stage, Success: o.Success, ErrorClass: o.Class,
 			LatencyMs: uint32(min(max(0, o.Latency.Milliseconds()), math.MaxUint32)), Status: httpStatus(o.Status),
 			UnixMs: o.At.UnixMilli(), TargetHost: text(o.TargetHost, maxHostName),
 			Verdict: o.Verdict, EjectedMs: uint32(min(max(0, o.EjectedFor.Milliseconds()), math.MaxUint32)),
-		})
+		}
 	}
 	return b
 }

@@ -96,7 +96,11 @@ func (c *client) retry() Lease {
 // If it returns nil, c.last is the response.
 func (c *client) connect(lease Lease) *way {
 	for ; lease != nil; lease = c.retry() {
-		w := &way{routing: c.routing.Name, lease: lease, to: c.q.Target, began: time.Now()}
+		w := &c.firstWay
+		if c.count > 0 {
+			w = new(way)
+		}
+		*w = way{routing: c.routing.Name, lease: lease, to: c.q.Target, began: time.Now()}
 		if len(c.addresses) > 0 {
 			one := c.addresses[c.count%len(c.addresses)]
 			w.to = target.Target{Addr: one.Addr(), Port: one.Port()}

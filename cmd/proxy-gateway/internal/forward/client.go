@@ -27,6 +27,7 @@ type client struct {
 	excess   bool                     // over the connection limit
 	response wire.Reader              // of the upstream connection in use
 	header   func(name string) string // looks up a header of q
+	firstWay way                      // saves an allocation for requests that need one attempt
 	attempts
 	summary
 

@@ -58,7 +58,7 @@ func (p *idle) init(most int, keep time.Duration, current func(string, uint32) b
 }
 
 // take returns a pooled connection that is still open, or nil.
-func (p *idle) take(at place, replayable bool) *stream {
+func (p *idle) take(at place, replayable bool, now time.Time) *stream {
 	for {
 		p.mu.Lock()
 		b := p.conns[at]
@@ -69,7 +69,7 @@ func (p *idle) take(at place, replayable bool) *stream {
 		last, proven := b.list[len(b.list)-1], b.proven
 		p.drop(at, b, len(b.list)-1)
 		p.mu.Unlock()
-		age := time.Since(last.since)
+		age := now.Sub(last.since)
 		open := replayable || proven || age >= closeGrace || last.staysQuiet(last.since.Add(closeGrace))
 		if open && age < p.keep && last.quiet() {
 			return last.stream

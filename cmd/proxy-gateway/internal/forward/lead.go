@@ -234,7 +234,7 @@ func (c *client) open(w *way, reuse bool) error {
 		w.at.to = w.to
 	}
 	if !c.q.Connect && reuse {
-		if w.conn = c.s.idle.take(w.at, c.replayable); w.conn != nil {
+		if w.conn = c.s.idle.take(w.at, c.replayable, w.began); w.conn != nil {
 			c.s.Stats.Reused.Add(1)
 			w.reused = true
 			c.use(w.conn.Conn)

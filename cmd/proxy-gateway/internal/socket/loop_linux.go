@@ -56,7 +56,8 @@ func assign(c *Conn) (*loop, error) {
 	registry.byFD[c.fd] = c
 	registry.open++
 	if len(registry.loops) == 0 {
-		for range runtime.GOMAXPROCS(0) {
+		// Fewer loops get larger batches. Requests and bulk copies use the other cores.
+		for range (runtime.GOMAXPROCS(0) + 1) / 2 {
 			l, err := startLoop()
 			if err != nil {
 				return nil, err

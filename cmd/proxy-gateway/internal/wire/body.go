@@ -214,7 +214,7 @@ func copyChunks(w *Writer, r *Reader, plain bool) error {
 			return err
 		}
 		if r.response {
-			line = bytes.Trim(line, " \t")
+			line = trimSpace(line)
 		}
 		left, err := chunkSize(line)
 		if err != nil {

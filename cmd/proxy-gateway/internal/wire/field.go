@@ -81,13 +81,24 @@ func parseField(line []byte) (field, error) {
 	case colon == 0 || line[colon] != ':':
 		return field{}, malformed("invalid character in header name: %.40q", line)
 	}
-	value := bytes.Trim(line[colon+1:], " \t")
+	value := trimSpace(line[colon+1:])
 	for _, c := range value {
 		if c < ' ' && c != '\t' || c == 0x7f {
 			return field{}, malformed("value of header %.40q contains control character %#02x", line[:colon], c)
 		}
 	}
 	return field{name: line[:colon], value: value, kind: kindOf(line[:colon])}, nil
+}
+
+// trimSpace removes the spaces and tabs around b.
+func trimSpace(b []byte) []byte {
+	for len(b) > 0 && (b[0] == ' ' || b[0] == '\t') {
+		b = b[1:]
+	}
+	for len(b) > 0 && (b[len(b)-1] == ' ' || b[len(b)-1] == '\t') {
+		b = b[:len(b)-1]
+	}
+	return b
 }
 
 func kindOf(name []byte) kind {
@@ -168,7 +179,7 @@ func elements(list []byte, do func([]byte)) {
 	for len(list) > 0 {
 		var one []byte
 		one, list, _ = bytes.Cut(list, []byte(","))
-		if one = bytes.Trim(one, " \t"); len(one) > 0 {
+		if one = trimSpace(one); len(one) > 0 {
 			do(one)
 		}
 	}

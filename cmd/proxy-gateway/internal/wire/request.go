@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -21,6 +22,8 @@ type Request struct {
 	Login    []byte        // the value of Proxy-Authorization, nil for none
 
 	WebSocket bool // an upgrade to WebSocket, the only one that is forwarded
+
+	lastName string // the last valid target name, which the next request usually repeats
 }
 
 // ErrVersion is another version of HTTP than 1.0 and 1.1.
@@ -31,7 +34,7 @@ var ErrVersion = malformed("the request is not HTTP/1.0 or HTTP/1.1")
 // *target.Malformed for a target that is none, or what reading gave. After any of
 // them the connection is of no use.
 func (b *Reader) ReadRequest(q *Request) error {
-	*q = Request{head: head{fields: q.fields[:0], named: q.named[:0]}} // nothing of the one before, also after an error
+	*q = Request{head: head{fields: q.fields[:0], named: q.named[:0]}, lastName: q.lastName} // nothing of the one before, also after an error
 	text, err := b.head(false)
 	if err != nil {
 		return err
@@ -43,7 +46,7 @@ func (q *Request) parse(text []byte) error {
 	line, rest, _ := bytes.Cut(text, []byte("\r\n"))
 	method, line, ok := bytes.Cut(line, []byte(" "))
 	uri, proto, both := bytes.Cut(line, []byte(" "))
-	if !ok || !both || len(method) == 0 || bytes.ContainsFunc(method, func(r rune) bool { return r >= 0x80 || !isToken(byte(r)) }) {
+	if !ok || !both || len(method) == 0 || slices.ContainsFunc(method, func(c byte) bool { return !isToken(c) }) {
 		return malformed("the request line must be a method, target and version separated by single spaces")
 	}
 	if q.Minor, ok = version(proto); !ok {
@@ -102,7 +105,7 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		return malformed("request target must be an absolute http:// URL; use CONNECT for https and other schemes: %.40q", uri)
 	}
 	uri = uri[len(scheme):]
-	end := bytes.IndexAny(uri, "/?#")
+	end := slices.IndexFunc(uri, func(c byte) bool { return c == '/' || c == '?' || c == '#' })
 	if end < 0 {
 		end = len(uri)
 	}
@@ -118,10 +121,12 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		}
 		authority = authority[at+1:] // a second @ is in no host
 	}
-	if q.Target, err = target.Parse(string(authority), 80); err != nil {
+	if q.lastName != "" && string(authority) == q.lastName {
+		q.Target = target.Target{Name: q.lastName, Port: 80}
+	} else if q.Target, err = target.Parse(string(authority), 80); err != nil {
 		return err
 	}
-	q.Path = path
+	q.Path, q.lastName = path, q.Target.Name
 	return nil
 }
 
@@ -137,7 +142,7 @@ func (q *Request) meaning() error {
 			}
 			// What it says is not used: the target is in the request line. What is no
 			// host at all is refused, because others may read it in their way.
-			if bytes.ContainsAny(f.value, " \t,/\\@?#\"<>") {
+			if string(f.value) != q.Target.Name && bytes.ContainsAny(f.value, " \t,/\\@?#\"<>") {
 				return malformed("invalid Host header: %.40q", f.value)
 			}
 		case expect:
