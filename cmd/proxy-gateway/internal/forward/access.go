@@ -18,9 +18,9 @@ type summary struct {
 	sent        int64 // bytes written to the upstream by the last attempt
 }
 
-// begin resets the per-request state.
+// begin starts the summary of a request.
 func (c *client) begin() {
-	c.summary, c.attempts, c.conn.written = summary{}, attempts{}, 0
+	c.summary, c.conn.written = summary{}, 0
 	if c.s.Access != nil {
 		c.started = time.Now()
 	}

@@ -130,6 +130,7 @@ func (c *client) serve() {
 		if !c.request() {
 			return
 		}
+		c.attempts = attempts{} // an idle client must not retain its snapshot
 		c.conn.each(c.s.Limits.Idle)
 	}
 }
