@@ -500,6 +500,9 @@ func (p *process) tunnel(t *testing.T, login string) (net.Conn, *bufio.Reader) {
 	if line, err := in.ReadString('\n'); err != nil || !strings.HasPrefix(line, "HTTP/1.1 200 ") {
 		t.Fatalf("CONNECT is answered %q, %v", line, err)
 	}
+	if line, err := in.ReadString('\n'); err != nil || !strings.HasPrefix(line, "Dodona-Proxy-Id: ") {
+		t.Fatalf("got %q, %v, want the proxy ID", line, err)
+	}
 	_, _ = in.ReadString('\n')
 	return conn, in
 }
