@@ -49,6 +49,7 @@ func leaves(t *testing.T) map[string]*cobra.Command {
 
 // needed are flags that a command does not go without.
 var needed = map[string]string{
+	"segment set":       "--no-match",
 	"rollout start":     "--canary v2 --stable v1",
 	"flag set":          "--percent 10 --variant v2",
 	"policy set":        "--strategy random",
@@ -87,7 +88,7 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 	values := map[string]string{
 		"SERVICE": "checkout", "FLAG": "new-ui", "VARIANT": "v2", "PLUGIN": "analysis/prometheus",
 		"HOST": "shop.example.com", "ID": "0123456789abcdef", "FILE": "b.db", "UNIT": "u", "SHELL": "bash", "DIR": "nowhere",
-		"KIND": "probe", "NAME": "my-check",
+		"SEGMENT": "staff", "KIND": "probe", "NAME": "my-check",
 		"UPSTREAM": "acme", "ROUTING": "shop", "PROXY": "px-1", "YAML": "pool.yaml", "LIST": "pool.yaml",
 	}
 	if err := os.WriteFile("pool.yaml", []byte("cluster: {id: east}\n"), 0o600); err != nil {

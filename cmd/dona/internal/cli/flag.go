@@ -70,7 +70,7 @@ func (a *app) warnAboutRouting(old, now *donav1.FlagRule, endpoints []*donav1.En
 			now.Flag, strings.Join(missing, ", "))
 	}
 	if now.Extended && !old.GetExtended() {
-		a.warnAboutFlag("flag %s uses extended rules, so xDS clients and older SDKs skip the whole flag", now.Flag)
+		a.warnAboutFlag("flag %s uses extended rules, so older SDKs skip the whole flag; xDS clients support only some of them", now.Flag)
 	}
 }
 
