@@ -134,9 +134,14 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 			t.Errorf("ListServiceSummaries: %s, %v", list, err)
 		}
 		for transport, call := range u.transports() {
-			for name, body := range scopedRequests {
+			for method := range api.Policy {
+				name := path.Base(method)
+				body, scoped := scopedRequests[name]
+				if !scoped {
+					continue
+				}
 				for _, other := range []string{"web2", "missing", "@host", ""} {
-					refused(t, transport+" "+name+" "+other, call(controlPlane+name, strings.ReplaceAll(body, "$", other)), codes.PermissionDenied, "this deployer's services")
+					refused(t, transport+" "+name+" "+other, call(method, strings.ReplaceAll(body, "$", other)), codes.PermissionDenied, "this deployer's services")
 				}
 			}
 			for _, c := range []struct {
