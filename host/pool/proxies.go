@@ -49,6 +49,9 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 	if size == 0 {
 		size = 100
 	}
+	if req.State != "" || req.Query != "" {
+		return p.search(ctx, req, state, at, size)
+	}
 	resp := &controlplanev1.ListProxiesResponse{}
 	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
 		resp.Proxies, resp.NextPageToken = nil, ""
@@ -61,7 +64,7 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 			return err
 		}
 		var page []*statev1.ProxyState
-		if page, resp.NextPageToken, err = pageOf(tx, names, req.Upstream, state, at, size); err != nil {
+		if page, resp.NextPageToken, err = pageOf(tx, names, req.Upstream, at, size); err != nil {
 			return err
 		}
 		resp.Proxies, err = p.statuses(tx, have, page)
@@ -69,9 +72,9 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 	})
 }
 
-// pageOf reads up to size proxies in a state, or in any, that come after a place; next
+// pageOf reads up to size proxies that come after a place; next
 // is empty when there are none behind them.
-func pageOf(tx store.ReadTx, names []string, upstream string, state controlplanev1.ProxyStatus_State, at pagePlace, size int) (page []*statev1.ProxyState, next string, err error) {
+func pageOf(tx store.ReadTx, names []string, upstream string, at pagePlace, size int) (page []*statev1.ProxyState, next string, err error) {
 	for _, name := range names {
 		if upstream != "" && name != upstream || name < at.upstream {
 			continue
@@ -91,9 +94,6 @@ func pageOf(tx store.ReadTx, names []string, upstream string, state controlplane
 			return nil, "", err
 		}
 		for _, s := range proxies {
-			if state != controlplanev1.ProxyStatus_STATE_UNSPECIFIED && s.State != state {
-				continue
-			}
 			if len(page) == size {
 				return page, next, nil
 			}

@@ -4063,7 +4063,7 @@ type ListProxiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Proxies       []*ProxyStatus         `protobuf:"bytes,1,rep,name=proxies,proto3" json:"proxies,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matching proxies on all pages
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matches on all pages; set only with state or query
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
