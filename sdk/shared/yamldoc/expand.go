@@ -14,12 +14,17 @@ const (
 )
 
 type expander struct {
-	sizes map[*yaml.Node]int // of the anchored nodes that are fully expanded
-	added int
+	sizes  map[*yaml.Node]int // of the anchored nodes that are fully expanded
+	budget *Budget
 }
 
-func expand(root *yaml.Node) (*yaml.Node, *Problem) {
-	e := expander{sizes: map[*yaml.Node]int{}}
+// A Budget limits the expansion of aliases across documents and files.
+type Budget struct{ left int }
+
+// NewBudget returns the budget of one call to Parse.
+func NewBudget() *Budget { return &Budget{maxExpansion} }
+
+func (e *expander) expand(root *yaml.Node) (*yaml.Node, *Problem) {
 	if _, problem := e.walk(root); problem != nil {
 		return nil, problem
 	}
@@ -42,7 +47,7 @@ func (e *expander) walk(n *yaml.Node) (int, *Problem) {
 		if !complete {
 			return 0, problemAt(n, "has an alias inside its own anchor")
 		}
-		if e.added += size; e.added > maxExpansion {
+		if e.budget.left -= size; e.budget.left < 0 {
 			return 0, problemAt(n, fmt.Sprintf("has aliases that expand to more than %d MiB", maxExpansion>>20))
 		}
 		line, column := n.Line, n.Column

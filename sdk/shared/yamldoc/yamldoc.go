@@ -30,20 +30,34 @@ type Problem struct {
 // none. The tree has no aliases. It may share nodes, so do not modify it. Top-level keys
 // that start with "x-" and define an anchor are omitted.
 func Parse(data []byte) (*yaml.Node, *Problem) {
+	docs, problem := ParseAll(data, NewBudget())
+	switch len(docs) {
+	case 0:
+		return nil, problem
+	case 1:
+		return docs[0], nil
+	}
+	return nil, problemAt(docs[1], "must contain only one YAML document")
+}
+
+// ParseAll is Parse for a file that may have several documents.
+func ParseAll(data []byte, budget *Budget) ([]*yaml.Node, *Problem) {
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return nil, &Problem{1, 1, err.Error()}
 	}
 	docs, err := documents(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, syntaxProblem(text, err)
-	case len(docs) == 0:
-		return nil, nil
-	case len(docs) > 1:
-		return nil, problemAt(docs[1], "must contain only one YAML document")
 	}
-	return expand(docs[0])
+	e := expander{sizes: map[*yaml.Node]int{}, budget: budget}
+	for i, doc := range docs {
+		var problem *Problem
+		if docs[i], problem = e.expand(doc); problem != nil {
+			return nil, problem
+		}
+	}
+	return docs, nil
 }
 
 // IsNull reports whether a value is missing, null or ~.
@@ -51,9 +65,9 @@ func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 
 func problemAt(n *yaml.Node, text string) *Problem { return &Problem{n.Line, n.Column, text} }
 
-// documents returns the roots of up to two documents that are not empty.
+// documents returns the roots of the documents that are not empty.
 func documents(text []byte) (roots []*yaml.Node, err error) {
-	for decoder := yaml.NewDecoder(bytes.NewReader(text)); len(roots) < 2; {
+	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
 		if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
 			break

@@ -1,20 +1,12 @@
 package cli
 
 import (
-	"bytes"
-	"crypto/sha256"
-	"encoding/json"
-	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
-	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 var flagTypes = map[string]donav1.FlagType{
@@ -22,62 +14,15 @@ var flagTypes = map[string]donav1.FlagType{
 	"string": donav1.FlagType_FLAG_TYPE_STRING, "number": donav1.FlagType_FLAG_TYPE_NUMBER, "json": donav1.FlagType_FLAG_TYPE_JSON,
 }
 
-// encodeValue converts a value from the command line to JSON. A string is taken verbatim.
-func encodeValue(kind donav1.FlagType, text string) (string, error) {
-	var out bytes.Buffer
-	first, want := "{[", "a JSON object or array"
-	switch {
-	case !utf8.ValidString(text):
-		return "", fmt.Errorf("must be valid UTF-8, got %s", limits.Quote(text))
-	case kind == donav1.FlagType_FLAG_TYPE_STRING:
-		encoder := json.NewEncoder(&out)
-		encoder.SetEscapeHTML(false)
-		err := encoder.Encode(text)
-		return strings.TrimSpace(out.String()), err
-	case kind == donav1.FlagType_FLAG_TYPE_BOOL:
-		b, err := units.Bool(text)
-		if err != nil {
-			return "", fmt.Errorf("%w, got %s", err, limits.QuoteOrEmpty(text))
-		}
-		return strconv.FormatBool(b), nil
-	case kind == donav1.FlagType_FLAG_TYPE_NUMBER:
-		first, want = "-0123456789", "a number such as 25 or -0.5"
-	}
-	if json.Compact(&out, []byte(textfile.Trim(text))) != nil || strings.IndexAny(out.String(), first) != 0 {
-		return "", fmt.Errorf("must be %s, got %s", want, limits.QuoteOrEmpty(text))
-	}
-	return out.String(), nil
-}
-
-// implicitName names a value that has no --define: after itself if possible.
-func implicitName(encoded string) string {
-	if name := strings.Trim(encoded, `"`); limits.Name(name) == nil {
-		return name
-	}
-	return fmt.Sprintf("value-%.4x", sha256.Sum256([]byte(encoded)))
-}
-
 func variantIndex(f *donav1.FlagRule, name string) int {
 	return slices.IndexFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Variant == name })
 }
 
-// resolveValue interprets text as the name of one of f's variants, or else as a value.
-func resolveValue(f *donav1.FlagRule, text string) (*donav1.FlagValue, error) {
-	if i := variantIndex(f, text); i >= 0 {
-		return f.Values[i], nil
-	}
-	encoded, err := encodeValue(f.Type, text)
-	if i := slices.IndexFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Json == encoded }); i >= 0 {
-		return f.Values[i], err
-	}
-	return &donav1.FlagValue{Variant: implicitName(encoded), Json: encoded}, err
-}
-
 // useValue sets *variant to the variant that text stands for, adding it if it is new.
 func useValue(f *donav1.FlagRule, option, text string, variant *string) error {
-	value, err := resolveValue(f, text)
+	value, err := flagrule.ResolveValue(f, text)
 	if err != nil {
-		return usage("%s %v", option, err)
+		return usage("%s %v, got %s", option, err, limits.QuoteOrEmpty(text))
 	}
 	if *variant = value.Variant; !slices.Contains(f.Values, value) {
 		f.Values = append(f.Values, value)
@@ -96,14 +41,9 @@ func useRuleValues(f *donav1.FlagRule) error {
 		if len(t.Split) > 0 {
 			continue
 		}
-		text, err := t.Variant, error(nil)
-		if strings.HasPrefix(text, `"`) {
-			text, err = strconv.Unquote(text)
-		} else if f.Type == donav1.FlagType_FLAG_TYPE_STRING && strings.ContainsAny(text, " ,") {
-			err = strconv.ErrSyntax // probably a split without its keyword, or two rules
-		}
+		text, err := flagrule.UnquoteResult(f.Type, t.Variant)
 		if err != nil {
-			return usage(`--match: expected one word, a quoted string or "split VALUE=WEIGHT,..." after "->", got %s`, limits.Quote(t.Variant))
+			return usage("--match: %v, got %s", err, limits.Quote(t.Variant))
 		}
 		if err := useValue(f, `--match: the value after "->"`, text, &t.Variant); err != nil {
 			return err
@@ -117,9 +57,9 @@ func defineValue(f *donav1.FlagRule, definition string) error {
 	if !ok || limits.Name(name) != nil {
 		return usage("--define must be VARIANT=VALUE, got %s", limits.QuoteOrEmpty(definition))
 	}
-	encoded, err := encodeValue(f.Type, text)
+	encoded, err := flagrule.EncodeValue(f.Type, text)
 	if err != nil {
-		return usage("--define %s %v", name, err)
+		return usage("--define %s %v, got %s", name, err, limits.QuoteOrEmpty(text))
 	}
 	if i := variantIndex(f, name); i >= 0 {
 		f.Values[i].Json = encoded
@@ -149,28 +89,17 @@ func pruneValues(f *donav1.FlagRule, all []*donav1.FlagRule) {
 		}
 	}
 	unused := func(v *donav1.FlagValue) bool {
-		return v.Variant == implicitName(v.Json) && !slices.Contains(used, v.Variant)
+		return v.Variant == flagrule.ImplicitName(v.Json) && !slices.Contains(used, v.Variant)
 	}
 	if kept := slices.DeleteFunc(slices.Clone(f.Values), unused); len(kept) > 0 {
 		f.Values = kept
 	}
 }
 
-// resolveReferences lets flag(NAME) conditions list values as well as variant names. The
-// host rejects those that remain unknown.
 func resolveReferences(f *donav1.FlagRule, all []*donav1.FlagRule) error {
 	for _, c := range flagrule.AllConditions(f) {
-		target := findFlag(all, c.GetFlag())
-		switch {
-		case target == nil:
-		case !flagrule.Routes(target):
-			for i, text := range c.Values {
-				if value, err := resolveValue(target, text); err == nil {
-					c.Values[i] = value.Variant
-				}
-			}
-		case slices.Equal(c.Values, []string{"true"}) && target.RolloutVariant != "true" && !slices.Contains(flagrule.Selects(target), "true"):
-			return usage("%s is a routing flag, not a bool flag; write flag(%[1]s) in VARIANT", target.Flag)
+		if err := flagrule.ResolveReference(c, findFlag(all, c.GetFlag())); err != nil {
+			return usage("%v", err)
 		}
 	}
 	return nil
