@@ -84,6 +84,9 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 				"is %d: flag %s is at version %d now; read it again", req.ExpectedVersion, limits.Quote(rule.Flag), version)}
 		}
 		if req.Delete {
+			if err := checkUnreferenced(tx, rule.Service, rule.Flag); err != nil {
+				return err
+			}
 			return p.deleteFlag(tx, actor, rule, &old, damaged)
 		}
 		if version != 0 && !damaged && proto.Equal(old.Rule, rule) {
@@ -92,24 +95,28 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		if err := checkUpdate(tx, old.Rule, rule); err != nil {
 			return err
 		}
-		if err := store.Save(tx, key, &statev1.FlagState{Rule: rule}); err != nil {
-			return err
-		}
-		if err := tx.IndexPut(flagIndex(rule.Service), rule.Flag, 0); err != nil {
-			return err
-		}
-		c := change{configured: true, recount: damaged, bytes: flagBytes(rule)}
-		if version != 0 {
-			c.bytes -= flagBytes(old.Rule)
-			c.urgent = switchesOff(old.Rule, rule)
-		} else {
-			c.flags = 1
-		}
-		if err := p.touch(tx, rule.Service, c); err != nil {
-			return err
-		}
-		return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
+		return p.putFlag(tx, actor, rule, &old, damaged)
 	})
+}
+
+func (p *Plane) putFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
+	if err := store.Save(tx, flagKey(rule.Service, rule.Flag), &statev1.FlagState{Rule: rule}); err != nil {
+		return err
+	}
+	if err := tx.IndexPut(flagIndex(rule.Service), rule.Flag, 0); err != nil {
+		return err
+	}
+	c := change{configured: true, recount: damaged, bytes: flagBytes(rule)}
+	if old.Rule != nil || damaged {
+		c.bytes -= flagBytes(old.Rule)
+		c.urgent = switchesOff(old.Rule, rule)
+	} else {
+		c.flags = 1
+	}
+	if err := p.touch(tx, rule.Service, c); err != nil {
+		return err
+	}
+	return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
 }
 
 // switchesOff reports whether an update is a kill switch: it disables the flag, or
@@ -122,9 +129,6 @@ func switchesOff(old, next *donav1.FlagRule) bool {
 }
 
 func (p *Plane) deleteFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
-	if err := checkUnreferenced(tx, rule.Service, rule.Flag); err != nil {
-		return err
-	}
 	if err := tx.Delete(flagKey(rule.Service, rule.Flag)); err != nil {
 		return err
 	}
