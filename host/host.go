@@ -248,7 +248,7 @@ func (h *Host) wire() (err error) {
 		Store: h.store, Audit: h.ledger, Plane: h.plane, Sessions: h.sessions, Feeds: h.feeds, Rollouts: h.rollouts, Delivery: h.delivery,
 		Reports:  service.NewReports(h.plane, h.rollouts, time.Now, h.metrics),
 		Attester: &audit.Attester{Store: actions, Log: h.ledger, Signer: h.signer, Archive: h.archive},
-		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Redact: h.redactPolicy, Wall: time.Now, Stopping: h.stopping, ConfiguredServer: h.configuredServer,
+		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Redact: h.redactPolicy, RedactConfig: h.plugins.Redact, Wall: time.Now, Stopping: h.stopping, ConfiguredServer: h.configuredServer,
 	}
 	h.pollAlarms()
 	edge := h.edge()

@@ -39,6 +39,8 @@ func (c *caller) authorize(req any) error {
 		return nil
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
 		return nil
+	case *donav1.ApplyRequest: // the handler authorizes each service and each change
+		return nil
 	case *donav1.SetServicePolicyRequest:
 		if err := denyAdminSettings(r); err != nil {
 			return err

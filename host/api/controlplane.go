@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
@@ -17,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins"
 )
 
 // ControlPlane serves dona.v1.ControlPlane. Its fields are set once, before the
@@ -26,6 +28,8 @@ type ControlPlane struct {
 
 	// Redact removes secrets from a policy for display. Optional.
 	Redact func(*donav1.ServicePolicy) *donav1.ServicePolicy
+	// RedactConfig does the same for one plugin's configuration. Optional.
+	RedactConfig func(plugins.ID, *structpb.Struct) *structpb.Struct
 
 	Store    store.Store
 	Audit    *audit.Log

@@ -90,6 +90,13 @@ func imported() Rule {
 	return r
 }
 
+// serviceFiles carries the configuration of many services.
+func serviceFiles(also ...Role) Rule {
+	r := admin(also...)
+	r.MaxBytes, r.Rate, r.Burst, r.Cap = 4<<20, 10, 100, time.Minute
+	return r
+}
+
 // ofWorker is a call that keeps a worker going.
 func ofWorker(rate float64, burst int) Rule {
 	return Rule{Roles: workers, Object: "worker_id", MaxBytes: smallMessage, Rate: rate, Burst: burst, Class: Vital}
@@ -201,6 +208,10 @@ var Policy = map[string]Rule{
 	donav1.Insights_ListAuditEntries_FullMethodName:     admin(Viewer, Deployer),
 	donav1.Insights_GetEvidence_FullMethodName:          admin(Viewer, Deployer),
 	donav1.Insights_Explain_FullMethodName:              admin(Viewer, Deployer),
+
+	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
+	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),
+	donav1.Declarative_Export_FullMethodName: admin(Viewer, Deployer),
 
 	donav1.Access_CreateApiToken_FullMethodName: admin(),
 	donav1.Access_ListApiTokens_FullMethodName:  admin(),

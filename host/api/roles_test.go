@@ -55,9 +55,9 @@ func TestAuthorizationMatrix(t *testing.T) {
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
 		watches  = "WatchConfig WatchIngress GetDrainStatus "
-		reads    = "GetStatus WatchStatus ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
+		reads    = "Diff Export GetStatus WatchStatus ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability "
-		deployer = reads + "SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
+		deployer = reads + "Apply SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"
 	)
@@ -108,7 +108,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("GetStatus WatchStatus ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("Export GetStatus WatchStatus ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m
@@ -121,6 +121,9 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 	fatal(t, err)
 	token, everything := s.newToken("deployer", "web", "pr-*").Token, s.newToken("deployer", "*").Token
 	for method, rule := range api.Policy {
+		if method == donav1.Declarative_Apply_FullMethodName || method == donav1.Declarative_Diff_FullMethodName {
+			continue // these return denials as problems; see TestApplyGrantsNoExtraPermissions
+		}
 		if name := path.Base(method); slices.Contains(rule.Roles, api.Deployer) && scopedRequests[name] == "" && name != "ListServices" && name != "ListServiceSummaries" {
 			t.Errorf("%s is missing from scopedRequests", name)
 		}

@@ -127,6 +127,7 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
+	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
 	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)

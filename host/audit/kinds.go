@@ -58,6 +58,7 @@ var kinds = func() map[string][]string {
 		"release.create":     "id number artifact_id variant",
 		"artifact.delete":    "id version digest reason",
 		"release.delete":     "id number artifact_id variant reason",
+		"service.apply":      "changed reason",
 		"service.delete":     "complete reason",
 		"apitoken.create":    "token_id name role services not_after_ms",
 		"apitoken.revoke":    "token_id name",

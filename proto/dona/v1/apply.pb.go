@@ -292,7 +292,7 @@ type ServiceChanges struct {
 	Changes       []*SettingChange       `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`   // empty = nothing differs
 	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	RolloutId     string                 `protobuf:"bytes,5,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // the desired variant's active rollout, if any
-	Blocked       string                 `protobuf:"bytes,6,opt,name=blocked,proto3" json:"blocked,omitempty"`                      // why the desired variant is not started: "rolled_back" or "aborted"
+	Blocked       string                 `protobuf:"bytes,6,opt,name=blocked,proto3" json:"blocked,omitempty"`                      // why the desired variant is not started: "rolled_back", "aborted" or "rollout_active"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -180,6 +180,10 @@ func number(text string) (float64, error) {
 
 // readInput decodes a text file, or stdin for "-", up to maxInput.
 func (a *app) readInput(name string) ([]byte, error) {
+	return a.readInputUpTo(name, maxInput)
+}
+
+func (a *app) readInputUpTo(name string, limit int) ([]byte, error) {
 	in := a.stdin
 	if name != "-" {
 		f, err := os.Open(name)
@@ -189,12 +193,12 @@ func (a *app) readInput(name string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	}
-	raw, err := io.ReadAll(io.LimitReader(in, maxInput+1))
+	raw, err := io.ReadAll(io.LimitReader(in, int64(limit)+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(raw) > maxInput {
-		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, maxInput)
+	if len(raw) > limit {
+		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, limit)
 	}
 	if raw, err = textfile.Decode(raw); err != nil {
 		return nil, fmt.Errorf("%s %w", name, err)

@@ -51,6 +51,8 @@ func leaves(t *testing.T) map[string]*cobra.Command {
 var needed = map[string]string{
 	"segment set":       "--no-match",
 	"rollout start":     "--canary v2 --stable v1",
+	"apply":             "-f -",
+	"diff":              "-f -",
 	"flag set":          "--percent 10 --variant v2",
 	"policy set":        "--strategy random",
 	"artifact register": "--version 1 --digest sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",

@@ -95,7 +95,7 @@ func (a *app) style() render.Style { return render.Style{Color: a.screen.Color()
 func (a *app) root() *cobra.Command {
 	root := group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		a.statusCommand(), a.servicesCommand(), a.serviceCommand(), a.rolloutCommand(), a.flagCommand(), a.segmentCommand(), a.policyCommand(),
-		a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(), a.uiCommand(),
+		a.applyCommand(), a.diffCommand(), a.exportCommand(), a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(), a.uiCommand(),
 		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.proxyCommand(), a.shareCommand(), a.poolCommand(),
 		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.xdsCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.

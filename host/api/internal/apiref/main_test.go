@@ -93,6 +93,9 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	if receiver == "Insights" {
 		receiver = "insightsServer"
 	}
+	if receiver == "Declarative" {
+		receiver = "declarativeServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}
