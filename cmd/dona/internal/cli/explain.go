@@ -97,6 +97,7 @@ func (a *app) explain(c *connection, service, flag string, request decide.Reques
 	if err != nil {
 		return failed("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
 	}
+	a.warnAboutXDS(reply.GetWarnings(), flag)
 	if flag != "" {
 		explained, err := explainFlag(program, flag, request)
 		if err != nil {

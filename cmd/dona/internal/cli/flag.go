@@ -25,18 +25,18 @@ type flagEdit func(f *donav1.FlagRule, all []*donav1.FlagRule) error
 // setFlag edits a flag or segment, writes it back unless it was changed concurrently, and
 // prints and returns the result.
 func (a *app) setFlag(c *connection, service, key string, edit flagEdit, expected uint64) (*donav1.FlagRule, error) {
-	config, err := c.flagConfig(service)
+	reply, err := c.flagStatus(service)
 	if err != nil {
 		return nil, err
 	}
-	old, rule := findFlag(config.GetFlags(), key), &donav1.FlagRule{Service: service, Flag: key}
+	old, rule := findFlag(reply.GetConfig().GetFlags(), key), &donav1.FlagRule{Service: service, Flag: key}
 	if old != nil {
 		rule = proto.CloneOf(old)
 	}
 	if expected == 0 {
 		expected = rule.Version
 	}
-	if err := edit(rule, config.GetFlags()); err != nil {
+	if err := edit(rule, reply.GetConfig().GetFlags()); err != nil {
 		return nil, err
 	}
 	rule.Version = 0
@@ -48,15 +48,16 @@ func (a *app) setFlag(c *connection, service, key string, edit flagEdit, expecte
 		}
 		return nil, err
 	}
-	if config, err = c.flagConfig(service); err != nil {
+	if reply, err = c.flagStatus(service); err != nil {
 		return nil, err
 	}
-	now := findFlag(config.GetFlags(), key)
+	now := findFlag(reply.GetConfig().GetFlags(), key)
 	if now == nil {
 		return nil, failed("NOT_FOUND", "%s of %s was set, then deleted by a concurrent request", flagrule.Describe(key), service)
 	}
 	if flagrule.Routes(now) {
-		a.warnAboutRouting(old, now, config.Endpoints)
+		a.warnAboutRouting(old, now, reply.Config.Endpoints)
+		a.warnAboutXDS(reply.Warnings, key)
 	}
 	return now, a.answer(now, func() []string { return a.style().Flags([]*donav1.FlagRule{now}, nil) })
 }
@@ -70,7 +71,17 @@ func (a *app) warnAboutRouting(old, now *donav1.FlagRule, endpoints []*donav1.En
 			now.Flag, strings.Join(missing, ", "))
 	}
 	if now.Extended && !old.GetExtended() {
-		a.warnAboutFlag("flag %s uses extended rules, so older SDKs skip the whole flag; xDS clients support only some of them", now.Flag)
+		a.warnAboutFlag("flag %s uses extended rules, so older SDKs skip the whole flag", now.Flag)
+	}
+}
+
+// warnAboutXDS prints the status warnings on how xDS clients route differently: all of
+// them, or those about one flag.
+func (a *app) warnAboutXDS(warnings []string, key string) {
+	for _, w := range warnings {
+		if strings.HasPrefix(w, "xDS clients ") && (key == "" || strings.Contains(w, "flag "+key+":") || strings.Contains(w, "flag "+key+" ")) {
+			a.warnAboutFlag("%s", w)
+		}
 	}
 }
 
@@ -78,14 +89,14 @@ func (a *app) warnAboutFlag(format string, args ...any) {
 	fmt.Fprintln(a.errOut, "dona: warning:", render.Clean(fmt.Sprintf(format, args...)))
 }
 
-// flagConfig returns nil for a service that does not exist, which its first flag creates.
-func (c *connection) flagConfig(service string) (*donav1.ConfigSnapshot, error) {
+// flagStatus returns nil for a service that does not exist, which its first flag creates.
+func (c *connection) flagStatus(service string) (*donav1.StatusReply, error) {
 	reply, err := c.status(service)
 	var f *failure
 	if errors.As(err, &f) && f.kind == "NOT_FOUND" {
 		return nil, nil
 	}
-	return reply.GetConfig(), err
+	return reply, err
 }
 
 func findFlag(flags []*donav1.FlagRule, key string) *donav1.FlagRule {

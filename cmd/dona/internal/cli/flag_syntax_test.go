@@ -38,3 +38,13 @@ func TestRuleSyntax(t *testing.T) {
 		}
 	}
 }
+
+func TestXDSWarningsOfOneFlag(t *testing.T) {
+	warnings := []string{"xDS clients ignore flag ui: it has a split", "xDS clients ignore flag ui-2: it has a split", "flag ui is unrelated"}
+	for key, want := range map[string]int{"": 2, "ui": 1, "other": 0} {
+		a, _, errOut := testApp(nil)
+		if a.warnAboutXDS(warnings, key); strings.Count(errOut.String(), "dona: warning: xDS") != want {
+			t.Errorf("flag %q: %q, want %d warnings", key, errOut, want)
+		}
+	}
+}
