@@ -22,6 +22,7 @@ export async function downloadAttestation(range: AttestationRequest) {
     if (!next) break;
     request = { ...request, from_unix: undefined, from_seq: String(next) };
   }
+  files.nonce = new TextEncoder().encode(`${request.nonce}\n`);
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob([zipSync(files, { level: 1 }) as BlobPart], { type: "application/zip" }));
   link.download = `attestation-${range.service}.zip`;

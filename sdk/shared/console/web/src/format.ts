@@ -14,7 +14,7 @@ export const errorRate = (errors: Numeric, requests: Numeric) =>
   num(requests) ? percent((100 * num(errors)) / num(requests)) : none;
 export const millis = (ms: number) => (ms >= 1000 ? `${decimal(ms / 1000)} s` : `${decimal(ms)} ms`);
 export const latency = (us: Numeric) => (num(us) ? millis(num(us) / 1000) : none);
-export const mebibytes = (bytes: Numeric) => `${decimal(num(bytes) / 2 ** 20)} MiB`;
+
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Turns STATE_ROLLED_BACK into "Rolled back". */
@@ -25,6 +25,11 @@ export const label = (value = "") =>
       .replaceAll("_", " ")
       .toLowerCase(),
   );
+
+export function bytes(value: Numeric) {
+  const power = Math.min(4, Math.floor(Math.log2(num(value) || 1) / 10));
+  return `${decimal(num(value) / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
 
 export function duration(ms: number) {
   const s = Math.max(0, Math.floor(ms / 1000));

@@ -7,6 +7,7 @@ import { showDialog } from "./dialog";
 import { Facts, Loaded, type Tone } from "./layout";
 
 function indent(text: string) {
+  if (/[:,[]\s*-?\d{16}/.test(text)) return text; // parsing would round large integers
   try {
     return JSON.stringify(JSON.parse(text), null, 2);
   } catch {
@@ -49,7 +50,13 @@ function tone(kind: string): Tone {
 }
 
 function Summary({ entry: { kind, detail = {} } }: { entry: AuditEntry }) {
-  if (kind?.startsWith("rollout.") && detail.reason) return <p>{detail.reason}</p>;
+  if (kind?.startsWith("rollout.") && detail.reason)
+    return (
+      <p>
+        {kind === "rollout.step" && `Moved to ${detail.percent}%: `}
+        {detail.reason}
+      </p>
+    );
   const shown = Object.entries(detail).filter(
     ([key, value]) => value && value !== "[]" && !/^id$|sha256|digest|(from|to|after)_ms$/.test(key),
   );
@@ -77,7 +84,7 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
           <div>
             <div class="row">
               <strong>{entry.kind}</strong>
-              <span class="note grow">{entry.actor}</span>
+              <span class="note grow actor">{entry.actor}</span>
               {linkRollouts && entry.kind?.startsWith("rollout.") && (
                 <a href={rolloutLink(entry.service, entry.detail?.id)}>Rollout</a>
               )}

@@ -123,6 +123,9 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
   const [upstream, setUpstream] = useParam("upstream");
   const [state, setState] = useParam("state");
   const page = usePagedQuery("ListProxies", { query, upstream, state }, pageSize, pollMs);
+  // The host counts matches only for a search.
+  const listed = upstreams.filter((u) => !upstream || u.upstream === upstream);
+  const total = query || state ? page.data?.total : sum(listed.flatMap((u) => Object.values(u.by_state ?? {})));
   return (
     <Card
       title="Proxies"
@@ -157,10 +160,9 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
                   <>
                     <strong>
                       {p.host?.includes(":") ? `[${p.host}]` : p.host}:{p.port}
-                    </strong>
-                    <p class="note">
-                      {p.protocol?.replace("PROTOCOL_", "")} · {p.proxy_id}
-                    </p>
+                    </strong>{" "}
+                    <span class="note">{p.protocol?.replace("PROTOCOL_", "")}</span>
+                    <p class="note">{p.proxy_id}</p>
                   </>
                 ),
               ],
@@ -187,7 +189,7 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
           />
         )}
       </Loaded>
-      <Pager paging={page.paging} total={page.data?.total} />
+      <Pager paging={page.paging} total={total} />
     </Card>
   );
 }

@@ -1,10 +1,12 @@
+import { useState } from "preact/hooks";
 import type { HostStatus, ServiceSummary } from "../api.gen";
+import { Icon } from "../components/icon";
 import { Search } from "../components/inputs";
-import { Badge, Card, Empty, Facts, Loaded, Notice, Page, Stat } from "../components/layout";
-import { liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
+import { Badge, Card, Empty, Facts, Loaded, Page, Stat } from "../components/layout";
+import { explanation, liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
 import { Split } from "../components/split";
 import { Pager, pageSize, Table } from "../components/table";
-import { capitalize, count, decimal, errorRate, mebibytes, num, sum } from "../format";
+import { bytes, capitalize, count, decimal, errorRate, num, sum } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { rolloutLink, serviceLink, useParam } from "../router";
 import { usePermissions } from "../session";
@@ -20,7 +22,7 @@ function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary:
         {transition(rollout)} · Step {num(rollout.step_index) + 1} of {schedule(rollout).length}
       </span>
       {weights && <Split weights={weights} canary={rollout.canary_variant} />}
-      <span class={rollout.alarm ? "bad" : "note"}>{rollout.alarm ?? rollout.reason}</span>
+      <span class={rollout.alarm ? "bad" : "note"}>{rollout.alarm ?? explanation(rollout)}</span>
     </a>
   );
 }
@@ -35,7 +37,7 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
           <Empty title="No matching services" />
         ) : (
           <Empty title="No services yet">
-            Register an endpoint with <code>dona register web --address HOST:PORT</code>
+            Register an endpoint with <code>dona register web --variant v1 --address HOST:PORT</code>
           </Empty>
         )
       }
@@ -85,8 +87,34 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
   );
 }
 
+function Alarms({ alarms }: { alarms: string[] }) {
+  const [expanded, setExpanded] = useState(false);
+  const shown = expanded ? alarms : alarms.slice(0, 5);
+  return (
+    <Card
+      title="Alarms"
+      actions={
+        shown.length < alarms.length && (
+          <button type="button" class="link" onClick={() => setExpanded(true)}>
+            Show all {alarms.length}
+          </button>
+        )
+      }
+    >
+      <ul class="list alarms bad">
+        {shown.map((alarm) => (
+          <li key={alarm}>
+            <Icon name="warn" />
+            <p>{alarm}</p>
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
 function Hosts({ host }: { host: HostStatus }) {
-  const capacity = host.store_capacity_bytes ? ` of ${mebibytes(host.store_capacity_bytes)}` : "";
+  const capacity = host.store_capacity_bytes ? ` of ${bytes(host.store_capacity_bytes)}` : "";
   return (
     <Facts
       items={{
@@ -95,12 +123,12 @@ function Hosts({ host }: { host: HostStatus }) {
         "Other hosts": host.other_hosts?.map((name) => <div key={name}>{name}</div>) ?? "None",
         Store: (
           <>
-            {host.store}{" "}
+            {capitalize(host.store ?? "")}{" "}
             <Badge tone={host.store_state === "ready" ? "good" : "bad"}>{capitalize(host.store_state ?? "")}</Badge>
           </>
         ),
         Durability: capitalize(host.durability ?? ""),
-        Usage: host.store_used_bytes && mebibytes(host.store_used_bytes) + capacity,
+        "Store usage": host.store_used_bytes && bytes(host.store_used_bytes) + capacity,
       }}
     />
   );
@@ -138,11 +166,7 @@ export function Overview() {
           />
         )}
       </div>
-      {alarms.map((alarm) => (
-        <Notice key={alarm} tone="bad">
-          {alarm}
-        </Notice>
-      ))}
+      {alarms.length > 0 && <Alarms alarms={alarms} />}
       <div class={cluster ? "columns" : ""}>
         <Card title="Live rollouts">
           <Loaded query={live}>

@@ -110,7 +110,6 @@ function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
               <span class="note">{p.reason}</span>
             </>
           ),
-          "wide",
         ],
         ["Last error", (p) => p.last_error && <LastError plugin={p} />, "wide"],
         ["Actions", (p) => admin && !p.host_id && <Actions plugin={p} />, "end"],
@@ -122,8 +121,8 @@ function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
 export function Plugins() {
   const query = useQuery("ListPlugins", {});
   const host = useQuery("GetHost", {}, 5000).data?.host_id;
-  const all = [...(query.data?.plugins ?? []), ...(query.data?.other_hosts ?? [])].sort((a, b) =>
-    fullName(a).localeCompare(fullName(b)),
+  const all = [...(query.data?.plugins ?? []), ...(query.data?.other_hosts ?? [])].sort(
+    (a, b) => Number(a.state === "stopped") - Number(b.state === "stopped") || fullName(a).localeCompare(fullName(b)),
   );
   return (
     <Page title="Plugins" note="Load-balancing strategies, health probes and canary analysis.">

@@ -62,7 +62,7 @@ function confirmControl(shown: RolloutStatus, { action, verb, effect }: Action) 
         throw new Error("The rollout changed while this dialog was open. Cancel and review it again.");
       }
       const after = await call("ControlRollout", { service, action, reason });
-      return `${service}: ${after.alarm ?? stateName(after).toLowerCase()}`;
+      return after.alarm ?? `The rollout of ${service} is ${stateName(after).toLowerCase()}`;
     },
   });
 }

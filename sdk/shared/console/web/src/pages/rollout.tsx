@@ -1,10 +1,19 @@
 import type { AnalysisResult, AuditEntry, RolloutDetail, RolloutStatus } from "../api.gen";
+import { checkName, checkValue } from "../checks";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
-import { isLive, RolloutBadge, schedule, stateName, stateTone, transition } from "../components/rollout-state";
+import {
+  explanation,
+  isLive,
+  RolloutBadge,
+  schedule,
+  stateName,
+  stateTone,
+  transition,
+} from "../components/rollout-state";
 import { Split } from "../components/split";
 import { Pager, Table } from "../components/table";
 import { showEntry, Timeline } from "../components/timeline";
-import { decimal, duration, label, millis, num, percent, share } from "../format";
+import { capitalize, duration, label, num, share } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { serviceLink } from "../router";
 import { usePermissions } from "../session";
@@ -64,12 +73,6 @@ function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0
   );
 }
 
-const builtInChecks = new Map([
-  ["built-in gate", { title: "Error rate", format: percent }],
-  ["built-in latency", { title: "Latency", format: millis }],
-  ["built-in latency ratio", { title: "Latency against stable", format: millis }],
-]);
-
 function Verdict({ check: { verdict } }: { check: AnalysisResult }) {
   if (verdict === "VERDICT_PASS" || verdict === "VERDICT_BREACH")
     return <Badge tone={verdict === "VERDICT_PASS" ? "good" : "bad"}>{label(verdict)}</Badge>;
@@ -86,18 +89,15 @@ function Checks({ checks }: { checks?: AnalysisResult[] }) {
         columns={[
           [
             "Check",
-            ({ name = "", provider }) => (
+            (c) => (
               <>
-                <strong>{builtInChecks.get(name)?.title ?? name}</strong> <span class="note">{provider}</span>
+                <strong>{c.provider === "built-in" ? capitalize(checkName(c)) : c.name}</strong>{" "}
+                <span class="note">{c.provider}</span>
               </>
             ),
           ],
           ["Result", (c) => <Verdict check={c} />],
-          [
-            "Measured",
-            (c) => c.has_value && <b>{(builtInChecks.get(c.name ?? "")?.format ?? decimal)(num(c.value))}</b>,
-            "number",
-          ],
+          ["Measured", (c) => c.has_value && <b>{checkValue(c)}</b>, "number"],
           ["Threshold", (c) => c.bound],
           ["Detail", (c) => <span class="muted">{c.detail}</span>, "wide"],
         ]}
@@ -115,7 +115,7 @@ function Explanation({ status, latest }: { status: RolloutStatus; latest?: Audit
   return (
     <>
       <Notice tone={stateTone(status)} action={evidence}>
-        <strong>{stateName(status)}:</strong> {status.reason}
+        {explanation(status)}
       </Notice>
       {status.alarm && <Notice tone="bad">{status.alarm}</Notice>}
       {status.canary_flags && (

@@ -49,12 +49,20 @@ export function Endpoints({ status }: { status: StatusReply }) {
           )
         }
         columns={[
-          ["Endpoint", (e) => <strong>{e.id}</strong>],
+          [
+            "Endpoint",
+            (e) => (
+              <>
+                <strong>{e.id}</strong>
+                {e.address !== e.id && <p class="note">{e.address}</p>}
+              </>
+            ),
+          ],
           [
             "Health",
             (e) => <Health row={e} quarantined={status.config?.quarantined_variants?.includes(e.variant ?? "")} />,
           ],
-          ["Address", (e) => e.address],
+
           ["Variant", (e) => e.variant],
           ["Location", (e) => [e.region, e.zone].filter(Boolean).join(" / ")],
           ["Weight", (e) => count(e.lb_weight), "number"],

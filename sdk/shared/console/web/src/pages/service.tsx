@@ -145,11 +145,11 @@ export function Service({ service }: { service: string }) {
               <Configuration status={status} />
             </div>
             <Flags service={service} status={status} />
+            <Endpoints status={status} />
             <div class="columns">
               <Explain service={service} />
               <History service={service} />
             </div>
-            <Endpoints status={status} />
           </>
         )}
       </Loaded>

@@ -38,7 +38,7 @@ export function SignIn({ problem }: { problem: string }) {
         </p>
       </form>
       <p class="note">
-        Have an operator identity? Run <code>dona ui</code> and open its link.
+        Operators can also run <code>dona ui</code> and open its link.
       </p>
     </Splash>
   );
