@@ -64,6 +64,19 @@ service: web
 		":25:10: service: web is already defined at f.yaml:1", "g.yaml:6:1: is not valid YAML", "empty.yaml:1:1: is empty")
 }
 
+func TestApplyReadsGeneratedAndHandWrittenFiles(t *testing.T) {
+	g := newGitops(t)
+	const escaped = `{"service":"web","flags":{"f":{"type":"string","default":"a\/b\\/\ud83d\ude00\u00e9"}}`
+	g.apply("\ufeff" + escaped + "}\r\n")
+	if got := g.status("web").Config.Flags[0].Values[0].Json; got != `"a/b\\/😀é"` {
+		t.Errorf("stored %s", got)
+	}
+	g.expectProblems(serviceFile(escaped+`,"x":1}`), fmt.Sprintf(":1:%d: x", len(escaped)+2))
+	g.expectUnchanged("x-text: &text {type: string}\nservice: web\nflags: {f: {<<: *text, default: 'a/b\\/😀é'}}\n---\n")
+	g.expectProblems(serviceFile("service: web\nflags: {g: {variant: v2, percent: }}"), "percent: is empty")
+	g.expectProblems(serviceFile("service: web\nsegments: {s: {match: [country in CH,DE]}}"), "quote any rule", "match[1]")
+}
+
 // Every value of a complete file is replaced by one of each other shape.
 func TestApplySurvivesWrongTypes(t *testing.T) {
 	if testing.Short() {

@@ -57,6 +57,19 @@ func ruleCodec(p **donav1.TargetingRule, parse func(string) (*donav1.TargetingRu
 	return c
 }
 
+// rules binds a list of rules, and explains a rule that YAML has split at its commas.
+func rules(p *[]*donav1.TargetingRule, bind func(**donav1.TargetingRule) codec) codec {
+	c := list(p, limits.TargetingRules, bind)
+	readItems := c.read
+	c.read = func(v strict.Value) {
+		fragment := func(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Style == 0 }
+		if n := v.Node(); !v.Valid(readItems) && n.Style == yaml.FlowStyle && len(*p) > 1 && slices.ContainsFunc(n.Content, fragment) {
+			v.Refuse("a comma inside [...] starts a new rule; quote any rule that contains one")
+		}
+	}
+	return c
+}
+
 func targetingCodec(p **donav1.TargetingRule) codec { return ruleCodec(p, flagrule.Parse) }
 
 func conditionsCodec(p **donav1.TargetingRule) codec {
@@ -68,7 +81,7 @@ func conditionsCodec(p **donav1.TargetingRule) codec {
 
 func segmentCodec(f *flag) codec {
 	return object([]field{
-		{"match", list(&f.Targeting, limits.TargetingRules, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
+		{"match", rules(&f.Targeting, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
 	}).then(func(v strict.Value) {
 		f.Type = donav1.FlagType_FLAG_TYPE_SEGMENT
 		reject(v, checkFlag(&f.FlagRule))
@@ -142,13 +155,13 @@ func flagCodec(target *flag) codec {
 	c := object([]field{
 		{"type", enum(&f.Type, "routing", "bool", "string", "number", "json"), "A routing flag (the default) selects endpoints. The other types return a value."},
 		{"values", named(f.values, maxFlagValues, literalCodec), "Named values. If present, the flag can serve only these."},
-		{"default", optional(&f.fallback, literalCodec), "Value served if nothing matches or the flag is disabled. Default for bool: false."},
+		{"default", optional(&f.fallback, literalCodec).with(notNull), "Value served if nothing matches or the flag is disabled. Default for bool: false."},
 		{"no_default", boolean(&f.noDefault), "Use the default in the caller's code."},
-		{"require", list(&f.require, limits.TargetingRules, conditionsCodec).with(notNull), "Prerequisites, such as: flag(new-ui). All must match."},
-		{"match", list(&f.Targeting, limits.TargetingRules, targetingCodec), "Targeting rules, as in dona flag set --match. The first match wins."},
-		{"percent", percentage(&f.points), "Share of the remaining users that get variant or value."},
+		{"require", rules(&f.require, conditionsCodec).with(notNull), "Prerequisites, such as: flag(new-ui). All must match."},
+		{"match", rules(&f.Targeting, targetingCodec), "Targeting rules, as in dona flag set --match. The first match wins."},
+		{"percent", percentage(&f.points).with(notNull), "Share of the remaining users that get variant or value."},
 		{"variant", text(&f.variant, limits.Name), "Routing flags: the variant for percent."},
-		{"value", optional(&f.value, literalCodec), "Value flags: the value for percent. Default for bool: the opposite of default."},
+		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: the opposite of default."},
 		{"disabled", boolean(&f.Disabled).then(func(strict.Value) { f.setsDisabled = true }), "Kill switch. If omitted, it keeps its state unless you use --prune."},
 	})
 	readKeys := c.read

@@ -56,7 +56,7 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 		{"steps", alone(messages(&r.Schedule, limits.RolloutSteps, stepCodec), func(t *request) { t.Schedule = r.Schedule }), "Increasing canary percentages that end at 100. Default: 5, 25, 50, 100."},
 		{"step", duration(&r.StepSeconds, time.Second, day), "Duration of each step. Default: 30s."},
 		{"gate", enum(&gate, "threshold", "sequential"), "Error rate test. Default: threshold; sequential is recommended."},
-		{"max_error", percentage(&maxError).with(explicit), "Error rate limit in percent. Default: 5."},
+		{"max_error", percentage(&maxError).with(explicit | notNull), "Error rate limit in percent. Default: 5."},
 		{"min_requests", alone(count(&r.MinRequests), func(t *request) { t.MinRequests = r.MinRequests }).with(explicit), "Canary requests required in each step. Default: 20."},
 		{"max_latency", duration(&r.MaxLatencyMs, time.Millisecond, time.Hour).with(notNull), "Latency limit at latency_percentile."},
 		{"max_latency_ratio", alone(number(&r.MaxLatencyRatio), func(t *request) { t.MaxLatencyRatio = r.MaxLatencyRatio }).with(notNull), "Latency limit as a multiple of stable's."},

@@ -46,6 +46,7 @@ func ParseAll(data []byte, budget *Budget) ([]*yaml.Node, *Problem) {
 	if err != nil {
 		return nil, &Problem{1, 1, err.Error()}
 	}
+	text = fromJSON(text)
 	docs, err := documents(text)
 	if err != nil {
 		return nil, syntaxProblem(text, err)
