@@ -80,7 +80,7 @@ var withoutHost = map[string]int{
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
 	"plugin new": ExitUsage, "plugin test": ExitUsage, "plugin remove": ExitUsage, "plugin call": ExitFailed,
-	"proxy": ExitUsage, "register": ExitUsage, "pool serve": ExitOK,
+	"proxy": ExitUsage, "register": ExitUsage, "pool serve": ExitOK, "xds bootstrap": ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
