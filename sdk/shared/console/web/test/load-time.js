@@ -4,13 +4,13 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dona, launch, start, stopAll, timeout, until } from "./rig.js";
 
-const [services, proxies, runs] = [1000, 100_000, 5];
+const [services, upstreamCount, perUpstream, runs] = [1000, 10, 10_000, 5];
 const pages = [
   "",
   "services/service-0",
   "services/service-0/rollouts",
   "egress",
-  "egress?q=127.1.200.",
+  "egress?q=127.9.20.",
   "plugins",
   "audit",
 ];
@@ -40,20 +40,25 @@ async function populate(origin) {
   start("endpoint", "dona register service-0 --variant v1 --address $DONA_HOST");
   await until(() => dona("rollout start service-0 --canary v2 --stable v1"));
   // Checks are off and there is no gateway, so nothing connects to these addresses.
-  const lines = Array.from({ length: proxies }, (_, i) => `127.${1 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}:9000`);
-  writeFileSync("lists/all", lines.join("\n"), { mode: 0o600 });
-  const upstream = {
-    name: "all",
-    protocol: "http",
-    source: { type: "file", path: "all" },
-    allowAddresses: ["loopback"],
-    check: { basic: false },
-  };
-  await post("controlplane.v1.PoolAdmin/PublishConfig", {
-    yaml: JSON.stringify({ cluster: { id: "default" }, upstreams: [upstream] }),
+  const upstreams = Array.from({ length: upstreamCount }, (_, n) => {
+    const name = `vendor-${n}`;
+    const lines = Array.from({ length: perUpstream }, (_, i) => `127.${n + 1}.${i >> 8}.${i & 255}:9000`);
+    writeFileSync(`lists/${name}`, lines.join("\n"), { mode: 0o600 });
+    return {
+      name,
+      protocol: "http",
+      source: { type: "file", path: name },
+      allowAddresses: ["loopback"],
+      check: { basic: false },
+    };
   });
-  await until(
-    async () => (await post("controlplane.v1.PoolAdmin/GetAvailability", {})).upstreams[0].by_state.NEW === proxies,
+  await post("controlplane.v1.PoolAdmin/PublishConfig", {
+    yaml: JSON.stringify({ cluster: { id: "default" }, upstreams }),
+  });
+  await until(async () =>
+    (await post("controlplane.v1.PoolAdmin/GetAvailability", {})).upstreams.every(
+      (u) => u.by_state?.NEW === perUpstream,
+    ),
   );
 }
 
