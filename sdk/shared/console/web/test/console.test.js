@@ -294,7 +294,7 @@ step("filters the audit log and downloads an attestation that verifies", async (
   assert.ok(files["report-2.json"]);
   mkdirSync("report");
   for (const [name, data] of Object.entries(files)) writeFileSync(`report/${name}`, data);
-  await dona("attest verify report --key cluster/data/attestation.pem");
+  await dona("attest verify report --key cluster/data/attestation.pem --memory checkpoints");
   await page.getByLabel("To", { exact: true }).fill("2020-01-01T00:00");
   await sees("No matching events");
 });
