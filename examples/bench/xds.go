@@ -35,7 +35,7 @@ func xdsJob() (rows []row, err error) {
 	tuned := side{peerTuned.name, func(w, _, endpoints int) (*pusher, error) {
 		return newPeerADS(w, endpoints, snapshot.ServerOptions()[1:]...)
 	}}
-	for _, endpoints := range []int{20, 200, 2000} {
+	for _, endpoints := range []int{20, 200} {
 		m, err := measurePushes(1, endpoints, pushAndAcknowledge, side{"ours", newADS}, peer, tuned)
 		if err != nil {
 			return nil, err
