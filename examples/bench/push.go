@@ -199,10 +199,6 @@ func newDodona(watchers, endpoints int, delta bool) (*pusher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.pusher(d.server(), watchers, endpoints, fmt.Sprint("dodona ", delta))
-}
-
-func (d *deployment) pusher(server *grpc.Server, watchers, endpoints int, protocol string) (*pusher, error) {
 	version := func() (uint64, error) {
 		f, err := d.newest()
 		if err != nil {
@@ -210,7 +206,7 @@ func (d *deployment) pusher(server *grpc.Server, watchers, endpoints int, protoc
 		}
 		return f.Version, nil
 	}
-	p, err := startPusher(server, watchers, protocol, version)
+	p, err := startPusher(d.server(), watchers, fmt.Sprint("dodona ", delta), version)
 	if err != nil {
 		return nil, err
 	}

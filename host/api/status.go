@@ -82,7 +82,6 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		reply.Policy = s.Redact(reply.Policy)
 	}
 	reply.Watchers = s.watchers(name)
-	s.addXDSStatus(reply, built)
 	return reply, built, nil
 }
 

@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"time"
-
-	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // auditSettings limit the growth of the audit log and connect the hosts' archives.
@@ -40,10 +39,14 @@ func auditSettings() []Setting {
 }
 
 func setAuditBudget(c *Config, v string) error {
-	n, err := units.Size(v)
-	if err != nil || n > 0 && n < 1e6 {
-		return fmt.Errorf("must be 0 or a size of at least 1MB, such as 64MiB, got %q", short(v))
+	digits, shift := strings.TrimSuffix(v, "MiB"), 20
+	if digits == v {
+		digits, shift = strings.TrimSuffix(v, "GiB"), 30
 	}
-	c.AuditMaxBytes = uint64(n)
+	n, err := strconv.ParseUint(digits, 10, 20)
+	if err != nil || digits == v && n != 0 {
+		return fmt.Errorf("must be 0 or a size in MiB or GiB, such as 64MiB, got %q", short(v))
+	}
+	c.AuditMaxBytes = n << shift
 	return nil
 }

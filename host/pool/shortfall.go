@@ -1,7 +1,6 @@
 package pool
 
 import (
-	"maps"
 	"slices"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -28,7 +27,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 	now := tx.Now()
 	next := &statev1.Want{
 		Count: uint32(x.short), UntilMs: now.Add(shortfallFor).UnixMilli(),
-		Labels: x.req.Labels, Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
+		Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
 	}
 	wants := slices.DeleteFunc(have.Wants, func(o *statev1.Want) bool {
 		same := x.matches(o)
@@ -43,8 +42,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 
 // matches reports whether a reservation is for the same kind of proxy.
 func (x *extraction) matches(w *statev1.Want) bool {
-	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() &&
-		slices.Equal(w.Upstreams, x.searched) && maps.Equal(w.Labels, x.req.Labels)
+	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() && slices.Equal(w.Upstreams, x.searched)
 }
 
 // releaseReservation subtracts the extracted proxies from the reservation of an
@@ -98,7 +96,7 @@ func (w *want) fits(p *statev1.ProxyState) bool {
 
 // keepWanted keeps free proxies of an upstream for wants, those that last longest, and
 // counts those that come free for them.
-func keepWanted(u *ownership.Upstream, labels map[string]string, proxies []*statev1.ProxyState, draining map[string]bool, workers map[string]*ownership.Worker, wants []*want) {
+func keepWanted(u *ownership.Upstream, proxies []*statev1.ProxyState, draining map[string]bool, workers map[string]*ownership.Worker, wants []*want) {
 	free := map[string]bool{}
 	for _, id := range u.Free {
 		free[id] = true
@@ -106,7 +104,7 @@ func keepWanted(u *ownership.Upstream, labels map[string]string, proxies []*stat
 	kept := map[string]bool{}
 	for _, p := range slices.Backward(proxies) {
 		for _, w := range wants {
-			if !slices.Contains(w.Upstreams, u.Name) || !w.fits(p) || !hasLabels(labels, p.Labels, w.Labels) {
+			if !slices.Contains(w.Upstreams, u.Name) || !w.fits(p) {
 				continue
 			}
 			owner := workers[p.Owner]

@@ -35,8 +35,7 @@ type Engine struct {
 	remote   Remote
 	bounded  Bounded
 	opts     Options
-	cache    *cache        // of a Remote
-	views    groupedReader // of a Remote
+	cache    *cache // of a Remote
 	watches  *watches
 
 	mu       sync.Mutex
@@ -76,7 +75,7 @@ func New(b Backend, o Options) *Engine {
 	case Resident:
 		e.resident = b
 	case Remote:
-		e.remote, e.views.read = b, b.Read
+		e.remote = b
 		e.cache = newCache(o.MaxCached)
 	default:
 		panic("store: a backend must be a Resident or a Remote")

@@ -21,9 +21,8 @@ const (
 	// counted, so that no request ever waits for a host.
 	MaxOutcomes = 65_536
 
-	maxBatches  = 16                     // in one call
-	sendEvery   = time.Second            // less when a batch is full
-	busyEvery   = 100 * time.Millisecond // while there are several batches to share a call
+	maxBatches  = 16          // in one call
+	sendEvery   = time.Second // less when a batch is full
 	maxHostName = 253
 )
 
@@ -38,9 +37,6 @@ type Outcome struct {
 	Status     int // of HTTP; what is none, as the reply of a SOCKS5 proxy, is left out
 	TargetHost string
 	At         time.Time // zero = now
-
-	Verdict    controlplanev1.Outcome_Verdict // of outlier detection, if the worker has it
-	EjectedFor time.Duration                  // with VERDICT_EJECTED and VERDICT_BANNED
 }
 
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
@@ -150,14 +146,11 @@ func (s *session) sendOutcomes(ctx context.Context) error {
 			}
 			return context.Cause(ctx)
 		}
-		before := m.sequence
 		err := m.send(ctx)
 		switch {
 		case err == nil:
 			retry.Applied()
-			if wait, more = sendEvery, q.more; m.sequence > before+1 {
-				wait, more = busyEvery, nil
-			}
+			wait, more = sendEvery, q.more
 		case ctx.Err() != nil: // above
 		case ending(err):
 			return fmt.Errorf("report outcomes: %w", err)
@@ -177,15 +170,13 @@ type mailer struct {
 	avoid    int
 }
 
-// send sends what is queued, until that is done or a call fails.
+// send sends until nothing is left, or a call fails.
 func (m *mailer) send(ctx context.Context) error {
 	q := &m.w.outcomes
-	for drained := false; ; {
-		// Outcomes that arrive during the last call wait for the next send, or a busy worker
-		// would make one small call after another.
-		for len(m.batches) < maxBatches && !drained {
+	for {
+		for len(m.batches) < maxBatches {
 			next := q.take(m.batch)
-			if drained = len(next) < m.batch; len(next) == 0 {
+			if len(next) == 0 {
 				break
 			}
 			m.sequence++
@@ -246,16 +237,12 @@ func (s *session) deliver(ctx context.Context, avoid int, batches []*controlplan
 
 func (s *session) newBatch(sequence uint64, list []Outcome) *controlplanev1.OutcomeBatch {
 	b := &controlplanev1.OutcomeBatch{WorkerId: s.w.config.WorkerID, SessionId: s.id, Sequence: sequence}
-	messages := make([]controlplanev1.Outcome, len(list))
-	b.Outcomes = make([]*controlplanev1.Outcome, len(list))
-	for i, o := range list {
-		b.Outcomes[i] = &messages[i]
-		messages[i] = controlplanev1.Outcome{
+	for _, o := range list {
+		b.Outcomes = append(b.Outcomes, &controlplanev1.Outcome{
 			ProxyId: o.ProxyID, Routing: o.Routing, Stage: o.Stage, Success: o.Success, ErrorClass: o.Class,
 			LatencyMs: uint32(min(max(0, o.Latency.Milliseconds()), math.MaxUint32)), Status: httpStatus(o.Status),
 			UnixMs: o.At.UnixMilli(), TargetHost: text(o.TargetHost, maxHostName),
-			Verdict: o.Verdict, EjectedMs: uint32(min(max(0, o.EjectedFor.Milliseconds()), math.MaxUint32)),
-		}
+		})
 	}
 	return b
 }

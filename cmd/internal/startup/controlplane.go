@@ -19,7 +19,6 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/pemkey"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // A ControlPlane is what a file says of the connection to the control plane: whether it is
@@ -37,12 +36,20 @@ type ControlPlane struct {
 // Fields reads controlPlane in the file called name.
 func (c *ControlPlane) Fields(name string) func(strict.Value) {
 	fields := strict.Fields{
-		"tls": Shared(strict.Fields{"mode": func(v strict.Value) { c.Plain = v.Enum("mtls", "disabled") == 1 }}),
+		"tls": func(v strict.Value) {
+			v.Fields(strict.Fields{
+				"mode": func(v strict.Value) { c.Plain = v.Enum("mtls", "disabled") == 1 },
+				"cert": Other, "key": Other, "ca": Other,
+			})
+		},
+		"gatewayTLS": Other, "checkerTLS": Other,
+		"listen": Other, "trustDomain": Other, "maxMessageBytes": Other, "maxConcurrentStreams": Other,
+		"maxStreamDuration": Other, "maxCheckClaim": Other, "keepalive": Other, "maxRuntimeCounters": Other,
 	}
 	fields[c.Key] = func(v strict.Value) {
 		v.Fields(strict.Fields{"cert": Path(name, &c.cert), "key": Path(name, &c.key), "ca": Path(name, &c.ca)})
 	}
-	return Shared(fields)
+	return func(v strict.Value) { v.Fields(fields) }
 }
 
 // Check reads the files once. If none are configured, it waits for an SVID from
@@ -115,7 +122,7 @@ func (c *ControlPlane) id() (string, error) {
 	if c.agent != nil {
 		return c.idIn(c.agent.ID().String(), []*url.URL{c.agent.ID().URL()})
 	}
-	text, err := textfile.Read(c.cert)
+	text, err := os.ReadFile(c.cert)
 	if err != nil {
 		return "", err
 	}
@@ -166,9 +173,5 @@ func (c *ControlPlane) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) 
 	if c.agent != nil {
 		return c.agent.GetX509BundleForTrustDomain(domain)
 	}
-	text, err := textfile.Read(c.ca)
-	if err != nil {
-		return nil, err
-	}
-	return x509bundle.Parse(domain, text)
+	return x509bundle.Load(domain, c.ca)
 }

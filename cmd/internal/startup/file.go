@@ -2,9 +2,8 @@ package startup
 
 import (
 	"fmt"
-	"strings"
+	"path/filepath"
 
-	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/config/strict"
 )
 
@@ -18,17 +17,18 @@ func ReadFile(name string, fields strict.Fields) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	return strict.Read(name, text, Shared(fields))
-}
-
-// Shared reads a section that other programs also read, and skips their keys.
-func Shared(fields strict.Fields) func(strict.Value) {
-	return func(v strict.Value) {
-		v.Nest(fields).Without(func(key string) bool {
-			return fields[key] == nil && config.IsKey(strings.TrimPrefix(v.Path()+"."+key, "."))
-		}).Fields(fields)
-	}
+	return strict.Read(name, text, func(root strict.Value) { root.Fields(fields) })
 }
 
 // Path reads the name of a file, which is relative to the folder of the file called name.
-func Path(name string, to *string) func(strict.Value) { return config.ReadPath(name, to) }
+func Path(name string, to *string) func(strict.Value) {
+	return func(v strict.Value) {
+		v.String(to, nil)
+		if *to != "" && !filepath.IsAbs(*to) {
+			*to = filepath.Join(filepath.Dir(name), *to)
+		}
+	}
+}
+
+// Other leaves a key alone that another program reads.
+func Other(v strict.Value) { _ = v.Any() }

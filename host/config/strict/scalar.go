@@ -1,8 +1,6 @@
 package strict
 
 import (
-	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -13,7 +11,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // String reads a single value as text; check, when there is one, says what is
@@ -38,12 +35,11 @@ func (v Value) Bool(into *bool) {
 	if !ok {
 		return
 	}
-	b, err := units.Bool(text)
-	if err != nil {
+	if text != "true" && text != "false" {
 		v.Refuse("is %s (allowed: true, false)", limits.Quote(text))
 		return
 	}
-	*into = b
+	*into = text == "true"
 }
 
 // Uint reads a whole number between least and most.
@@ -63,33 +59,20 @@ func (v Value) Uint(into *uint32, least, most uint32) {
 
 // Duration reads a duration with its unit, between least and most.
 func (v Value) Duration(into *time.Duration, least, most time.Duration) {
-	readRange(v, into, least, most, units.Duration, Short(least)+" to "+Short(most)+", with a unit")
-}
-
-// Size reads a number of bytes with an optional unit, between least and most.
-func (v Value) Size(into *int64, least, most int64) {
-	readRange(v, into, least, most, units.Size, fmt.Sprintf("%d to %d bytes, or a size such as 64KiB", least, most))
-}
-
-// Percent reads a percentage with an optional % sign, between least and most.
-func (v Value) Percent(into *float64, least, most float64) {
-	readRange(v, into, least, most, units.Percent, fmt.Sprintf("%g%% to %g%%", least, most))
-}
-
-func readRange[T cmp.Ordered](v Value, into *T, least, most T, parse func(string) (T, error), allowed string) {
+	allowed := Short(least) + " to " + Short(most) + ", with a unit"
 	text, ok := v.scalar(allowed)
 	if !ok {
 		return
 	}
-	n, err := parse(text)
-	if err != nil || n < least || n > most {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < least || d > most || !strings.ContainsAny(text, "nuµμmsh") {
 		v.Refuse("is %s (allowed: %s)", limits.Quote(text), allowed)
 		return
 	}
-	*into = n
+	*into = d
 }
 
-// Enum reads one of words in any letter case and returns its index, or -1 after a
+// Enum reads one of some words and returns its place among them, -1 for a
 // problem.
 func (v Value) Enum(words ...string) int {
 	allowed := strings.Join(words, ", ")
@@ -97,7 +80,7 @@ func (v Value) Enum(words ...string) int {
 	if !ok {
 		return -1
 	}
-	i := slices.IndexFunc(words, func(word string) bool { return units.Keyword(word) == units.Keyword(text) })
+	i := slices.Index(words, text)
 	if i < 0 {
 		v.Refuse("is %s (allowed: %s)", limits.Quote(text), allowed)
 	}

@@ -7,8 +7,7 @@
 //	                        └─ 2 good of BASIC and EGRESS, where enabled ────┘
 //
 // A failure that is not believed demotes nobody. TARGET denies its routing and nothing
-// else. What is inconclusive, or older than what is known, changes nothing. Real traffic
-// acts through [Eject] and [Restore].
+// else. What is inconclusive, or older than what is known, changes nothing.
 package health
 
 import (
@@ -105,12 +104,8 @@ func good(r check.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s Seen) 
 				return
 			}
 		}
-		if s.AtMs < p.Health.EjectedUntilMs {
-			p.State = ownership.Suspect // eligible for a trial request
-			return
-		}
 	}
-	p.State, p.Health.EjectedUntilMs = ownership.Available, 0
+	p.State = ownership.Available
 	if s.Level == Basic {
 		p.Health.LastError = ""
 	}

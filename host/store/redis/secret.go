@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // maxSecret is more than any password; a file above it is another file.
@@ -39,7 +39,7 @@ func readSecret(key, name string) (string, error) {
 	if err != nil {
 		return "", refuse("%w", err)
 	}
-	secret := textfile.TrimBlankLines(string(text))
+	secret := strings.TrimRight(string(text), "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n\x00") {
 		return "", refuse("%s must contain exactly one line with the password", name)
 	}
@@ -61,7 +61,7 @@ func (t *Target) tls() (*tls.Config, error) {
 	if t.CAFile == "" {
 		return c, nil
 	}
-	text, err := textfile.Read(t.CAFile)
+	text, err := os.ReadFile(t.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.ca_file: %w", err)
 	}
@@ -83,7 +83,8 @@ func (t *Target) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificat
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.key_file: %w", err)
 	}
-	pair, err := tls.X509KeyPair(cert, key)
+	const bom = "\ufeff"
+	pair, err := tls.X509KeyPair(bytes.TrimPrefix(cert, []byte(bom)), bytes.TrimPrefix(key, []byte(bom)))
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.cert_file: cannot use %s with the key %s: %w", t.CertFile, t.KeyFile, err)
 	}

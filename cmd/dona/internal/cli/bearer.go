@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // defaultHTTPSHost is where API tokens go; the gRPC listener requires a certificate.
@@ -47,7 +46,7 @@ func (a *app) apiToken() (bearer, error) {
 	case text == "" || a.identity != "":
 		return "", nil
 	}
-	text = textfile.Trim(text)
+	text = strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
 	if !apiTokenForm.MatchString(text) {
 		return "", configuration("%s must contain one API token (donaapi_...) in UTF-8; create one with \"dona token create\"", from)
 	}

@@ -204,10 +204,10 @@ func TestMemoryOfIdleTunnels(t *testing.T) {
 }
 
 // inUse is the memory that lives.
-func inUse() (heap, stacks int64) {
+func inUse() (heap, stacks uint64) {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc), int64(m.StackInuse)
+	return m.HeapAlloc, m.StackInuse
 }

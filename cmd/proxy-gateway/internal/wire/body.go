@@ -213,9 +213,6 @@ func copyChunks(w *Writer, r *Reader, plain bool) error {
 		if err != nil {
 			return err
 		}
-		if r.response {
-			line = trimSpace(line)
-		}
 		left, err := chunkSize(line)
 		if err != nil {
 			return &Broken{Err: err}
@@ -277,15 +274,14 @@ func nextLine(w *Writer, r *Reader, longest int) ([]byte, error) {
 		data := r.Buffered()
 		if i := bytes.IndexByte(data[scanned:], '\n'); i >= 0 {
 			end := scanned + i
-			line, crlf := bytes.CutSuffix(data[:end], []byte("\r"))
-			if !crlf && !r.bareLF {
+			if end == 0 || data[end-1] != '\r' {
 				return nil, &Broken{Err: malformed("bare LF in chunked body")}
 			}
-			if len(line) > longest {
+			if end-1 > longest {
 				return nil, tooLong(longest)
 			}
 			r.Discard(end + 1)
-			return line, nil
+			return data[:end-1], nil
 		}
 		if scanned = len(data); scanned > longest+1 {
 			return nil, tooLong(longest)
@@ -326,11 +322,6 @@ func copyTrailers(w *Writer, r *Reader, plain bool) error {
 		}
 		if sum += len(line) + 2; sum > maxTrailers {
 			return &Broken{Err: malformed("trailers exceed %d bytes", maxTrailers)}
-		}
-		if r.response {
-			if line = repairField(line); line == nil {
-				continue
-			}
 		}
 		f, err := parseField(line)
 		if err != nil {
