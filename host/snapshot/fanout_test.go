@@ -107,8 +107,8 @@ func TestRemovalsSkipTheWait(t *testing.T) {
 				t.Errorf("removal %d waited %v", n, d)
 			}
 		}
-		if d := took(change{put: ids(1), early: true}); d != 10*time.Millisecond {
-			t.Errorf("one removal more waited %v, want until the end of the burst", d)
+		if d := took(change{put: ids(1), early: true}); d != 320*time.Millisecond {
+			t.Errorf("one removal more waited %v, want for the window", d)
 		}
 		if d := took(change{put: ids(1), urgent: true}); d != 0 {
 			t.Errorf("an urgent change waited %v", d)
