@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip nginx node npm openssl python3 tinyproxy valkey-sentinel valkey-server
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores.
@@ -100,6 +100,7 @@ compat: ## check the API, stored data and clients against the last release
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
 	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]
+	@$(MAKE) --silent $(UI_DEPS) || [ -z "$${CI:-}" ]
 
 .PHONY: fuzz-short
 fuzz-short: ## run each fuzz target for 20 seconds
@@ -139,6 +140,21 @@ cross: ## type-check for Linux on ARM, macOS and Windows
 	$(TYPECHECK) linux arm64 ./...
 	$(TYPECHECK) darwin arm64 ./...
 	$(TYPECHECK) windows amd64 ./sdk/... ./cmd/dona
+
+UI      := sdk/shared/console/web
+UI_DEPS := $(UI)/node_modules/.package-lock.json
+
+.PHONY: ui
+ui: $(UI_DEPS) ## format the web console's source and rebuild its embedded files
+	cd $(UI) && npm run --silent build
+
+.PHONY: ui-check
+ui-check: $(UI_DEPS) ## type-check and lint the web console; check its embedded build and size
+	cd $(UI) && npm run --silent check
+
+$(UI_DEPS): $(UI)/package-lock.json
+	@.ci/install node npm
+	cd $(UI) && npm ci --loglevel=error
 
 .PHONY: proto
 proto: $(BUF) ## generate Go code from the .proto files

@@ -32,6 +32,8 @@ var walls = []struct {
 }{
 	{from: "sdk", to: "host", why: "the SDK is built into applications; the host is not"},
 	{from: "sdk", to: "plugins", why: "plugin authors and applications need no host side of the boundary"},
+	{from: "", to: "github.com/envoyproxy", except: []string{"host/api", "host/internal/xds"}, why: "the xDS types add megabytes to a program"},
+	{from: "", to: "google.golang.org/grpc/xds", why: "the xDS client adds megabytes to a program"},
 	{from: "builtin", to: "host", why: "a built-in knows what any plugin knows"},
 	{from: "plugins", to: "host", why: "the boundary serves the host and does not know it"},
 	{from: "", to: "builtin", except: []string{"cmd", "host", "builtin"}, why: "only programs choose what is built in"},
@@ -334,7 +336,7 @@ func commandOf(words []string) (command, flags []string) {
 	}
 	// The last words may be names: of a service, a folder, a variant.
 	groups := map[string]int{"artifact": 2, "attest": 2, "completion": 2, "deploy": 2, "flag": 2, "help": 0, "ingress": 2, "operator": 1, "plugin": 2, "policy": 2,
-		"pool": 2, "release": 2, "rollout": 2, "share": 2, "store": 2, "svid": 2}
+		"pool": 2, "release": 2, "rollout": 2, "segment": 2, "share": 2, "store": 2, "svid": 2, "xds": 2}
 	if len(command) > 0 {
 		n := 1
 		if of, ok := groups[command[0]]; ok {

@@ -30,6 +30,7 @@ func (h *Host) pollAlarms() {
 	h.alarms.Poll("snapshot", h.feeds.Alarms)
 	h.alarms.Poll("check", h.checks.Alarms)
 	h.alarms.Poll("supply", h.supply.Problems)
+	h.alarms.Poll("pool", h.pool.Alarms)
 	if h.issuer != nil {
 		h.alarms.Poll("identity", h.issuer.Alarms)
 	}

@@ -79,7 +79,10 @@ func (h *Host) installedPlugins(ctx context.Context) *statev1.HostPlugins {
 			}
 			p.Version, p.Digest = file.Version, file.Digest
 		}
-		all.Plugins = append(all.Plugins, &statev1.HostPlugin{Kind: string(id.Kind), Name: id.Name, Version: p.Version, Source: p.Source, State: p.State, Digest: p.Digest})
+		all.Plugins = append(all.Plugins, &statev1.HostPlugin{
+			Kind: string(id.Kind), Name: id.Name, Version: p.Version, Source: p.Source, State: p.State, Digest: p.Digest,
+			Reason: p.Reason, LastError: p.LastError, LastErrorUnix: p.LastErrorUnix,
+		})
 	}
 	for _, name := range dir.Commands() {
 		if c, err := dir.Command(name); err == nil {
@@ -150,7 +153,10 @@ func (p pluginAdmin) OtherHosts(ctx context.Context) (list []*donav1.PluginStatu
 	for _, host := range slices.Sorted(maps.Keys(hosts)) {
 		theirs := hosts[host].Plugins
 		for _, x := range theirs {
-			list = append(list, &donav1.PluginStatus{HostId: host, Kind: x.Kind, Name: x.Name, Version: x.Version, Source: x.Source, State: x.State, Digest: x.Digest})
+			list = append(list, &donav1.PluginStatus{
+				HostId: host, Kind: x.Kind, Name: x.Name, Version: x.Version, Source: x.Source, State: x.State, Digest: x.Digest,
+				Reason: x.Reason, LastError: x.LastError, LastErrorUnix: x.LastErrorUnix,
+			})
 		}
 		for _, own := range p.host.pluginState.installed.Load().GetPlugins() {
 			if !slices.ContainsFunc(theirs, func(x *statev1.HostPlugin) bool { return x.Kind == own.Kind && x.Name == own.Name }) {

@@ -1,16 +1,19 @@
 package host
 
 import (
+	"context"
 	"encoding/hex"
 	"os"
 
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/rest"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/host/pool/source"
 	"github.com/dodona-project/dodona/host/pool/supply"
 	"github.com/dodona-project/dodona/host/store"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
 // openPool makes the egress plane, what supplies it, and its part of the HTTP
@@ -22,7 +25,7 @@ func (h *Host) openPool(actions store.Store, probes *probes) error {
 		return err
 	}
 	h.pool = pool.New(pool.Options{
-		Store: actions, Audit: h.ledger, HostID: h.id, Secrets: supplied{h}, Compiler: h.strategy,
+		Store: actions, Audit: h.ledger, HostID: h.id, Secrets: supplied{h}, Sources: supplied{h}, Compiler: h.strategy,
 		Strategy: h.strategy.check, Probe: probes.checkAnywhere, Checks: brokered{h}, CheckInterval: h.config.CheckInterval,
 		MaxCounters: h.config.ControlPlane.MaxRuntimeCounters, Logger: h.log.Named("pool"), Registerer: h.metrics,
 	})
@@ -48,6 +51,12 @@ type supplied struct{ h *Host }
 
 func (s supplied) Credential(ref string, version uint32) (secret.Credential, bool) {
 	return s.h.supply.Credential(ref, version)
+}
+
+func (s supplied) Statuses() map[string]*controlplanev1.SourceStatus { return s.h.supply.Statuses() }
+
+func (s supplied) Preflight(ctx context.Context, c *poolconfig.Config) []string {
+	return s.h.supply.Preflight(ctx, c)
 }
 
 // brokered is the pool's way to the checks, which come after it too.

@@ -14,15 +14,19 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/rest"
+	"github.com/dodona-project/dodona/sdk/shared/console"
 )
 
 // apiRoutes are the handlers that depend on the edge, which is replaced when the host
 // stops waiting for its store.
 type apiRoutes struct {
 	edge    *api.Edge
-	extract http.Handler // nil while the host waits
+	extract http.Handler     // nil while the host waits
+	flags   *ofrep.Evaluator // nil while the host waits
+	ofrep   http.Handler
 }
 
 // loadRoles reads identity.roles_file.
@@ -46,8 +50,18 @@ func (h *Host) openEdge(o api.Options) (*grpc.Server, error) {
 	if o.PoolAdmin != nil {
 		routes.extract = rest.New(rest.Options{Pool: h.pool, Tokens: h.extractTokens, Admit: edge.AdmitREST, Logger: h.log.Named("rest")})
 	}
+	if c := o.ControlPlane; c != nil {
+		routes.flags = &ofrep.Evaluator{Store: c.Store, Plane: c.Plane, Reports: c.Reports}
+	}
+	routes.ofrep = edge.OFREP(routes.flags, h.sameOrigin)
 	h.routes.Store(routes)
 	return edge.GRPC, nil
+}
+
+// runOFREP records the exposures of flags that this host evaluates for its clients.
+func (h *Host) runOFREP(ctx context.Context) error {
+	h.routes.Load().flags.Run(ctx, "host:ofrep", h.log.Named("ofrep"))
+	return nil
 }
 
 // opsRoutes are all the routes of the plaintext http.ops_listen. Add new routes to
@@ -77,9 +91,15 @@ func (h *Host) opsRoutes() *http.ServeMux {
 // allRoutes are the routes of http.listen, which is served only once there is an edge.
 func (h *Host) allRoutes() *http.ServeMux {
 	mux := h.opsRoutes()
+	console.Mount(mux)
 	rpc := h.sameOrigin(func(w http.ResponseWriter, r *http.Request) { h.routes.Load().edge.HTTP.ServeHTTP(w, r) })
 	for method := range api.Policy {
 		mux.Handle(method, rpc)
+	}
+	evaluate := func(w http.ResponseWriter, r *http.Request) { h.routes.Load().ofrep.ServeHTTP(w, r) }
+	for _, method := range []string{http.MethodPost, http.MethodOptions} {
+		mux.HandleFunc(method+" /services/{service}/ofrep/v1/evaluate/flags", evaluate)
+		mux.HandleFunc(method+" /services/{service}/ofrep/v1/evaluate/flags/{key...}", evaluate)
 	}
 	return mux
 }

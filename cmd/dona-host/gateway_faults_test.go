@@ -246,6 +246,9 @@ func (g *gatewayProcess) tunnel(t *testing.T, to string) net.Conn {
 	if err != nil || !strings.HasPrefix(line, "HTTP/1.1 200 ") {
 		t.Fatalf("CONNECT %s is answered %q, %v", to, line, err)
 	}
+	if line, err := in.ReadString('\n'); err != nil || !strings.HasPrefix(line, "Dodona-Proxy-Id: ") {
+		t.Fatalf("got %q, %v, want the proxy ID", line, err)
+	}
 	if line, err = in.ReadString('\n'); err != nil || line != "\r\n" {
 		t.Fatalf("after the answer comes %q, %v", line, err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // Exit codes, the same for all programs.
@@ -33,9 +34,16 @@ const (
 	exitInterrupted = 130
 )
 
+// gcPercent is below Go's default of 100, because the stacks of idle streams count towards
+// the heap's growth target and are about as large as the live heap.
+const gcPercent = 80
+
 func main() {
 	builtin.Dispatch() // a plugin's process never gets past this line
 	pid1.Supervise()
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 
@@ -57,6 +65,9 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	log := hclog.New(&hclog.LoggerOptions{
 		Name: "dona-host", Level: hclog.LevelFromString(cfg.LogLevel), Output: stderr, JSONFormat: cfg.LogJSON,
 	})
+	for _, warning := range cfg.Warnings {
+		log.Warn(warning.String())
+	}
 	for _, name := range config.UnknownVariables(environ) {
 		log.Warn("ignoring an unknown environment variable; dona-host --help lists the valid ones", "name", name)
 	}
@@ -128,7 +139,7 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 			continue
 		}
 		if s.Bool {
-			flags.Bool(s.Flag, false, "")
+			flags.Var(new(units.BoolFlag), s.Flag, "")
 		} else {
 			flags.String(s.Flag, "", "")
 		}

@@ -142,12 +142,15 @@ func TestRollbackOnAFullStore(t *testing.T) {
 		until(t, "the next rollout", func() bool { _, err := s.client.StartRollout(s.ctx, slowRollout()); return err == nil })
 		s.host.signal(syscall.SIGTERM)
 		s.fill()
+		notified := s.addReceiver()
 		s.host.spawn()
 		until(t, "a restart on the full store", func() bool { return s.status() != nil })
 		if state := s.page("/readyz"); !strings.Contains(state, "no space left") {
 			t.Errorf("/readyz after the restart: %s", state)
 		}
 		s.rollsBack()
+		notified("web: v2 was rolled back")
+		notified("Dodona: store alarm raised")
 		s.free()
 	})
 }

@@ -28,6 +28,8 @@ func (g *gateway) notReady() string {
 		return s.String() + ": no valid snapshot from the control plane"
 	case !g.listening.Load():
 		return "starting: the client listener is not open yet"
+	case !g.worker.View().CanForward():
+		return "no routing has a usable proxy on this gateway"
 	}
 	return ""
 }
@@ -50,6 +52,10 @@ var (
 	descRequests    = describe("requests_total", "Requests received.")
 	descAnswers     = describe("answers_total", "Responses; tunnels count as 200, own = gateway-generated.", "code", "own")
 	descRetried     = describe("retries_total", "Retries through another proxy.")
+	descReplayed    = describe("replays_total", "Requests resent because a pooled connection had closed.")
+	descEjected     = describe("ejected_proxies", "Ejections and bans in force.")
+	descEjections   = describe("ejections_total", "Ejections and bans, including extensions.")
+	descLogDropped  = describe("access_log_dropped_total", "Access log entries lost.")
 	descDirect      = describe("direct_total", "Requests forwarded without a proxy.")
 	descReused      = describe("reused_connections_total", "Requests sent on a pooled connection.")
 	descPanics      = describe("panics_total", "Panics recovered and logged.")
@@ -62,7 +68,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (m metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descDirect, descReused, descPanics, descBytes, descReported, descDropped, descSessions, descRefused} {
+	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descLogDropped, descDirect, descReused, descPanics, descBytes, descReported, descDropped, descSessions, descRefused} {
 		to <- d
 	}
 }
@@ -103,6 +109,10 @@ func (m metrics) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 	counter(descRetried, float64(s.Retried.Load()))
+	counter(descReplayed, float64(s.Replayed.Load()))
+	gauge(descEjected, float64(m.server.Ejected()))
+	counter(descEjections, float64(s.Ejections.Load()))
+	counter(descLogDropped, float64(m.access.Dropped()))
 	counter(descDirect, float64(s.Direct.Load()))
 	counter(descReused, float64(s.Reused.Load()))
 	counter(descPanics, float64(s.Panics.Load()))

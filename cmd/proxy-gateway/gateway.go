@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,10 +18,12 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/clients"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/settings"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
@@ -40,9 +41,11 @@ type gateway struct {
 	log      *slog.Logger
 	worker   *worker.Worker
 	server   *forward.Server
-	clients  *clients.Set // nil = nobody is asked
+	clients  *clients.Set   // nil = nobody is asked
+	access   *accesslog.Log // may be nil
 
 	door    *door
+	socks   *door        // may be nil
 	admin   net.Listener // may be nil
 	start   sync.Once
 	started chan struct{} // closed with the first valid snapshot
@@ -62,8 +65,11 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 		if g.clients, err = clients.Load(s.Clients); err != nil {
 			return nil, err
 		}
+		for _, name := range g.clients.Padded() {
+			log.Warn("password begins or ends with whitespace, which is part of it", "client", name)
+		}
 	}
-	dialer := &upstream.Dialer{Allow: s.AllowUpstream, KeepAlive: -1}
+	dialer := &upstream.Dialer{Allow: s.AllowUpstream, KeepAlive: -1, DialTimeout: s.DialTimeout, HandshakeTimeout: s.HandshakeTimeout}
 	if s.UpstreamCA != "" {
 		if dialer.TLS, err = trusting(s.UpstreamCA); err != nil {
 			return nil, fmt.Errorf("gateway.upstreams.ca: %w", err)
@@ -71,6 +77,11 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	}
 	if g.door, err = newDoor(s.Listen); err != nil {
 		return nil, err
+	}
+	if s.SOCKSListen != "" {
+		if g.socks, err = newDoor(s.SOCKSListen); err != nil {
+			return nil, err
+		}
 	}
 	if s.AdminListen != "" {
 		if g.admin, err = net.Listen("tcp", s.AdminListen); err != nil {
@@ -93,7 +104,13 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	if g.worker, err = worker.New(config); err != nil {
 		return nil, err
 	}
-	o := forward.Options{Routes: routes{g.worker}, Dialer: dialer, Limits: s.Limits, Report: g.worker.Report, Log: log}
+	o := forward.Options{Routes: routes{g.worker}, Dialer: dialer, Limits: s.Limits, Report: g.worker.Report, Log: log, Ejection: s.Ejection, Sessions: s.Sessions}
+	if s.AccessLog != "" {
+		if g.access, err = accesslog.Open(s.AccessLog, log); err != nil {
+			return nil, fmt.Errorf("access log: %w", err)
+		}
+		o.Access = g.access.Add
+	}
 	if g.clients != nil {
 		o.Clients = g.clients
 	}
@@ -103,7 +120,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 
 // trusting makes a configuration of TLS that trusts what a file has.
 func trusting(file string) (*tls.Config, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
@@ -118,6 +135,9 @@ func trusting(file string) (*tls.Config, error) {
 func (g *gateway) own() (target.Own, error) {
 	var own target.Own
 	listens := []net.Addr{g.door.address}
+	if g.socks != nil {
+		listens = append(listens, g.socks.address)
+	}
 	if g.admin != nil {
 		listens = append(listens, g.admin.Addr())
 	}
@@ -141,9 +161,8 @@ func (g *gateway) own() (target.Own, error) {
 }
 
 func (g *gateway) closeListeners() {
-	if g.door != nil {
-		g.door.close()
-	}
+	g.door.close()
+	g.socks.close()
 	if g.admin != nil {
 		_ = g.admin.Close()
 	}
@@ -217,9 +236,13 @@ func (g *gateway) outlast(ctx context.Context) {
 func (g *gateway) leave() {
 	g.leaving.Store(true)
 	g.door.close() // before the control plane hears of it, and gives its proxies to others
+	g.socks.close()
 	g.worker.Drain()
 	g.log.Info("draining", "limit", g.settings.DrainLimit)
 	g.server.Drain(g.settings.DrainLimit)
+	if g.access != nil {
+		g.access.Close()
+	}
 	g.log.Info("drained", "in_use", g.worker.InUse())
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"sync"
+
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 )
 
 // door is the address for clients. Nobody listens there until it is opened: a client
@@ -54,6 +56,9 @@ func (d *door) open() (net.Listener, error) {
 
 // close has nobody listen any more, now or later.
 func (d *door) close() {
+	if d == nil {
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.shut = true
@@ -67,7 +72,11 @@ func (d *door) close() {
 func listen(address string) (net.Listener, error) {
 	config := net.ListenConfig{KeepAlive: -1}
 	config.SetMultipathTCP(false)
-	return config.Listen(context.Background(), "tcp", address)
+	l, err := config.Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return socket.Listener(l), nil
 }
 
 // serve takes clients from the first valid snapshot on.
@@ -78,6 +87,10 @@ func (g *gateway) serve(ctx context.Context) error {
 		return nil
 	}
 	l, err := g.door.open()
+	var socks net.Listener
+	if err == nil && g.socks != nil {
+		socks, err = g.socks.open()
+	}
 	switch {
 	case errors.Is(err, errShut):
 		return nil
@@ -85,6 +98,17 @@ func (g *gateway) serve(ctx context.Context) error {
 		return err
 	}
 	g.listening.Store(true)
-	g.log.Info("listening", "clients", l.Addr(), "control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
-	return g.server.Serve(l)
+	log := g.log.With("clients", l.Addr())
+	served := make(chan error, 1)
+	if socks != nil {
+		log = log.With("socks", socks.Addr())
+		go func() { served <- g.server.ServeSOCKS(socks) }()
+	} else {
+		close(served)
+	}
+	log.Info("listening", "control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
+	if err := g.server.Serve(l); err != nil {
+		return err
+	}
+	return <-served
 }

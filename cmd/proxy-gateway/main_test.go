@@ -500,6 +500,9 @@ func (p *process) tunnel(t *testing.T, login string) (net.Conn, *bufio.Reader) {
 	if line, err := in.ReadString('\n'); err != nil || !strings.HasPrefix(line, "HTTP/1.1 200 ") {
 		t.Fatalf("CONNECT is answered %q, %v", line, err)
 	}
+	if line, err := in.ReadString('\n'); err != nil || !strings.HasPrefix(line, "Dodona-Proxy-Id: ") {
+		t.Fatalf("got %q, %v, want the proxy ID", line, err)
+	}
 	_, _ = in.ReadString('\n')
 	return conn, in
 }
@@ -527,13 +530,13 @@ func TestPage(t *testing.T) {
 	run([]string{"-help"}, nil, &help, &none)
 	// What the parser allows, by what it says of keys that it does not know.
 	file := filepath.Join(t.TempDir(), "g.yaml")
-	if err := os.WriteFile(file, []byte("gateway: {x: 1, limits: {x: 1}, upstreams: {x: 1}, clients: [{x: 1}]}\ncontrolPlane: {x: 1, tls: {x: 1}, gatewayTLS: {x: 1}}\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("gateway: {x: 1, limits: {x: 1}, ejection: {x: 1}, upstreams: {x: 1}, clients: [{x: 1}]}\ncontrolPlane: {x: 1, tls: {x: 1}, gatewayTLS: {x: 1}}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var errs bytes.Buffer
 	run([]string{"-config", file, "-control-plane", "127.0.0.1:1", "-cluster-id", "c", "-worker-id", "w", "-instance-id", "i"}, nil, &none, &errs)
 	lists := regexp.MustCompile(`is not a setting \(allowed: ([^)]+)\)`).FindAllStringSubmatch(errs.String(), -1)
-	if len(lists) != 7 {
+	if len(lists) != 8 {
 		t.Errorf("%d lists of keys in\n%s", len(lists), errs.String())
 	}
 	var keys []string
@@ -567,11 +570,8 @@ func TestSettings(t *testing.T) {
 		want       string
 	}{
 		{"no address", plain, id[2:], nil, startup.ExitUsage, "-control-plane is required; pass the flag or set PROXY_POOL_CONTROL_PLANE_ADDRESS"},
-		{"no cluster", plain, append(append([]string{}, id[:2]...), id[4:]...), nil, startup.ExitUsage, "PROXY_POOL_CLUSTER_ID"},
-		{"no worker", plain, append(append([]string{}, id[:4]...), id[6:]...), nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
-		{"no instance", plain, id[:6], nil, startup.ExitUsage, "PROXY_POOL_INSTANCE_ID"},
 		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is required"},
-		{"no worker, and no TLS", "", id[:4], nil, startup.ExitUsage, "PROXY_POOL_WORKER_ID"},
+		{"no worker, and no TLS", "", id[:4], nil, startup.ExitConfig, "controlPlane.gatewayTLS"},
 		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "w:1"`},
 		{"a zone that is none", plain, append(id[:8:8], "-zone", "a b"), nil, startup.ExitUsage, `-zone must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "a b"`},
 		{"one address for two", plain, append(id[:8:8], "-listen", "127.0.0.1:1", "-admin-listen", "127.0.0.1:1"), nil, startup.ExitUsage, "-admin-listen and -listen must differ, both are 127.0.0.1:1"},
@@ -579,13 +579,17 @@ func TestSettings(t *testing.T) {
 		{"an argument", plain, []string{"start"}, nil, startup.ExitUsage, `unexpected argument "start"`},
 		{"identity without TLS", plain, append(id[:4:4], "-auto-identity"), nil, startup.ExitUsage, "mode is disabled"},
 		{"identity by variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, startup.ExitUsage, "mode is disabled"},
-		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, startup.ExitUsage, "must be true or false"},
+		{"odd variable", plain, id, []string{"PROXY_POOL_AUTO_IDENTITY=maybe"}, startup.ExitUsage, "must be true or false"},
 		{"identity of another worker", tlsOf(good), append(id[:6:6], "-auto-identity"), nil, startup.ExitUsage, "found worker w7"},
 		{"plaintext over the network", plain, append([]string{"-control-plane", "192.0.2.1:7600"}, id[2:]...), nil, startup.ExitConfig, "not on loopback"},
 		{"no TLS", "", id, nil, startup.ExitConfig, "controlPlane.gatewayTLS"},
 		{"TLS files that are not there", tlsOf(filepath.Join(dir, "none")), id, nil, startup.ExitConfig, "none/cert.pem"},
 		{"a key that others can read", tlsOf(open), id, nil, startup.ExitConfig, "chmod 600 "},
 		{"open to all", plain, append(id[:8:8], "-listen", "0.0.0.0:0"), nil, startup.ExitConfig, "gateway.anybody"},
+		{"SOCKS5 open to all", plain, append(id[:8:8], "-socks-listen", "0.0.0.0:0"), nil, startup.ExitConfig, "-socks-listen 0.0.0.0:0 is not a loopback address"},
+		{"SOCKS5 on the HTTP address", plain + "gateway: {socksListen: '127.0.0.1:3128'}", id, nil, startup.ExitUsage, "-socks-listen must differ"},
+		{"invalid switch", plain, id, []string{"PROXY_POOL_SESSIONS=maybe"}, startup.ExitUsage, "-sessions must be true or false"},
+		{"inverted backoff", plain + "gateway: {ejection: {duration: 1m, maxDuration: 1s}}", id, nil, startup.ExitConfig, "maxDuration must be at least duration"},
 		{"no address to listen on", plain, append(id[:8:8], "-listen", "here"), nil, startup.ExitConfig, "must be host:port"},
 		{"many errors", plain + "gateway:\n  lissten: x\n  limits: {idle: soon, idle: 5s, waiting: 0}\n  clients: [{name: a}, {name: 'b:c', passwordFile: p}]\n  upstreams: {allow: [private]}\nnothing: 1\n", id, nil, startup.ExitConfig, ""},
 		{"no YAML", "a: [", id, nil, startup.ExitConfig, "yaml"},
@@ -605,7 +609,7 @@ func TestSettings(t *testing.T) {
 			}
 			if c.name == "many errors" {
 				for _, want := range []string{
-					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: anybody, clients, limits, listen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
+					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: accessLog, anybody, clients, ejection, limits, listen, retries, sessions, socksListen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
 					":4:24: gateway.limits.idle: is specified twice", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is required",
 					"gateway.clients[1].name: must be 1 to 128 bytes without a colon, got \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
 				} {

@@ -21,13 +21,16 @@ func (r routes) Route(q *worker.Request) (*worker.Routing, bool) {
 }
 
 // Pick implements forward.Routes.
-func (r routes) Pick(routing *worker.Routing, q *worker.Request, tried []string) forward.Lease {
+func (r routes) Pick(routing *worker.Routing, q *worker.Request, tried []string) (forward.Lease, bool) {
 	l, err := r.worker.Pick(routing, routing.Key(q), tried)
 	if err != nil {
-		return nil
+		return nil, errors.Is(err, worker.ErrFull)
 	}
-	return &lease{l}
+	return &lease{l}, false
 }
+
+// Proxies implements forward.Routes.
+func (routes) Proxies(routing *worker.Routing) []string { return routing.ProxyIDs() }
 
 // PickProxy implements forward.Routes.
 func (r routes) PickProxy(routing *worker.Routing, id string) (forward.Lease, bool) {

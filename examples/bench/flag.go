@@ -12,6 +12,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 const manyFlags = 100
@@ -23,6 +24,10 @@ func flagJob() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
+	valued, err := ourValueFlag()
+	if err != nil {
+		return nil, err
+	}
 	growth, err := growthbookFlag()
 	if err != nil {
 		return nil, err
@@ -31,13 +36,14 @@ func flagJob() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := turns(repeats, nsPerOp(200_000, ours), nsPerOp(20_000, growth), nsPerOp(20_000, open))
+	m, err := turns(repeats, nsPerOp(200_000, ours), nsPerOp(20_000, growth), nsPerOp(20_000, open), nsPerOp(200_000, valued))
 	if err != nil {
 		return nil, err
 	}
 	return []row{
 		{"a rule and a bucket, 100 flags loaded", m[0], m[1], "ns", "GrowthBook, a rule and an experiment of 4", 0.1, false, nil},
 		{"the same", m[0], m[2], "ns", "OpenFeature in-memory provider, same logic", 0, false, nil},
+		{"a value flag with a rule and a split of 4", m[3], m[1], "ns", "GrowthBook, the same flag", 0.1, false, nil},
 	}, nil
 }
 
@@ -63,6 +69,29 @@ func ourFlag() (op func(), err error) {
 		s.Flags = append(s.Flags, &donav1.FlagRule{Flag: flagName(i), Service: "checkout", RolloutPercent: 25, RolloutVariant: "v2", Version: 1,
 			Targeting: []*donav1.TargetingRule{{Attribute: "country", Operator: donav1.TargetingRule_OPERATOR_IN, Values: []string{"CH", "DE"}, Variant: "v2"}}})
 	}
+	return evaluating(s)
+}
+
+func ourValueFlag() (op func(), err error) {
+	s := &donav1.ConfigSnapshot{Service: "checkout"}
+	for i := range manyFlags {
+		f := &donav1.FlagRule{Flag: flagName(i), Type: donav1.FlagType_FLAG_TYPE_STRING, DefaultVariant: "a"}
+		for _, v := range []string{"a", "b", "c", "d"} {
+			f.Values = append(f.Values, &donav1.FlagValue{Variant: v, Json: `"` + v + `"`})
+		}
+		for _, text := range []string{"country in CH,DE -> b", "100% -> split a=1,b=1,c=1,d=1"} {
+			rule, err := flagrule.Parse(text)
+			if err != nil {
+				return nil, err
+			}
+			f.Targeting = append(f.Targeting, rule)
+		}
+		s.Flags = append(s.Flags, f)
+	}
+	return evaluating(s)
+}
+
+func evaluating(s *donav1.ConfigSnapshot) (op func(), err error) {
 	p, err := decide.Compile(s, nil)
 	if err != nil {
 		return nil, err

@@ -15,7 +15,8 @@ const (
 	idleTunnels = 3000 // further ones
 	idleTurns   = 3
 
-	goalOfIdle = 12 << 10 // bytes
+	goalOfIdle        = 12 << 10 // bytes
+	idleVersusHAProxy = 1.5
 )
 
 // gatewayJob measures the gateway, as the program that it is, beside other forward proxies
@@ -50,10 +51,11 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 		do, name string
 		peer     int // that the goal is of
 		goal     float64
+		haproxy  float64 // goal relative to HAProxy
 	}{
-		{"get", "keep-alive request in absolute form, 1 KiB", 3, 0.5},
-		{"exchange", "1 KiB round trip in a tunnel", 1, 1.1},
-		{"connect", "new connection, CONNECT, a request inside, 1 KiB", 3, 0.8},
+		{"get", "keep-alive request in absolute form, 1 KiB", 3, 0.5, 1},
+		{"exchange", "1 KiB round trip in a tunnel", 1, 1, 1},
+		{"connect", "new connection, CONNECT, a request inside, 1 KiB", 3, 0.8, 1.15},
 	} {
 		all := make([][4][]float64, len(s.proxies))
 		for range repeats {
@@ -76,6 +78,8 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 			r := row{work: work.name, ours: cpus[0], peer: cpus[i], unit: "µs CPU", what: s.proxies[i].name}
 			if i == work.peer {
 				r.limit = work.goal
+			} else if i == 1 {
+				r.limit = work.haproxy
 			}
 			rows = append(rows, r)
 		}
@@ -125,6 +129,7 @@ func (s *stage) idleRows() (rows []row, text string, err error) {
 	for i := 1; i < len(s.proxies); i++ {
 		rows = append(rows, row{work: work, ours: ours, peer: median(all[i]), unit: "bytes", what: s.proxies[i].name})
 	}
+	rows[1].limit = idleVersusHAProxy
 	return rows, "", nil
 }
 

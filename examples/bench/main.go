@@ -93,6 +93,7 @@ var jobs = append([]job{
 	{"outcomes", "reporting a call outcome to the host", only(outcomesJob), false},
 	{"snapshot", "a full snapshot of about 78 KB, or one change, to 1,000 watchers in another process", only(snapshotJob), false},
 	{"burst", "200 changes at 1 kHz to 1,000 watchers in another process", only(burstJob), false},
+	{"xds", "one endpoint change to 1,000 xDS clients in another process", only(xdsJob), false},
 	{"memory", "host heap per idle watcher, with 10,000 watchers in another process", only(memoryRows), false},
 	{"store", "compare-and-set of a record of 256 bytes, durable", only(storeJob), false},
 	{"audit", "append an entry of about 300 bytes, durable; verify a chain", only(auditJob), false},

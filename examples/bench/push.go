@@ -199,6 +199,10 @@ func newDodona(watchers, endpoints int, delta bool) (*pusher, error) {
 	if err != nil {
 		return nil, err
 	}
+	return d.pusher(d.server(), watchers, endpoints, fmt.Sprint("dodona ", delta))
+}
+
+func (d *deployment) pusher(server *grpc.Server, watchers, endpoints int, protocol string) (*pusher, error) {
 	version := func() (uint64, error) {
 		f, err := d.newest()
 		if err != nil {
@@ -206,7 +210,7 @@ func newDodona(watchers, endpoints int, delta bool) (*pusher, error) {
 		}
 		return f.Version, nil
 	}
-	p, err := startPusher(d.server(), watchers, fmt.Sprint("dodona ", delta), version)
+	p, err := startPusher(server, watchers, protocol, version)
 	if err != nil {
 		return nil, err
 	}

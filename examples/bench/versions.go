@@ -112,6 +112,9 @@ func readVersions(args string) error {
 // watchVersions reads one stream in the background. Of each frame it looks at the
 // version, and at what an acknowledgement needs.
 func watchVersions(conn *grpc.ClientConn, protocol string, delta bool, got func(version uint64)) error {
+	if protocol == "ads" {
+		return watchADS(conn, got)
+	}
 	method := map[string]string{
 		"dodona": donav1.ControlPlane_WatchConfig_FullMethodName,
 		"linear": endpointservice.EndpointDiscoveryService_DeltaEndpoints_FullMethodName,

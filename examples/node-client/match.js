@@ -106,7 +106,19 @@ function prepare({ attribute, operator, values, variant }) {
   if (values.length === 0 || values.length > 1000) refuse(`a rule must have 1 to 1000 values, got ${values.length}`);
   for (const v of values) if (Buffer.byteLength(v) > 1024) refuse('a value has more than 1024 bytes');
   if (operator === UNSPECIFIED || operator === IN || operator === NOT_IN) {
-    return (value) => value !== undefined && (typeof value !== 'string' ? WRONG_TYPE : values.includes(value) === (operator !== NOT_IN));
+    // A boolean or number is compared with the values that spell one.
+    const numbers = values.map(number).filter((n) => n !== undefined);
+    const booleans = values.filter((v) => v === 'true' || v === 'false');
+    const listed = (value) => {
+      if (typeof value === 'string') return values.includes(value);
+      if (typeof value === 'boolean') return booleans.length > 0 ? booleans.includes(String(value)) : WRONG_TYPE;
+      return numbers.length > 0 && number(value) !== undefined ? numbers.some((n) => n <= value && n >= value) : WRONG_TYPE;
+    };
+    return (value) => {
+      if (value === undefined) return false;
+      const found = listed(value);
+      return found === WRONG_TYPE ? found : found === (operator !== NOT_IN);
+    };
   }
   if (!operators[operator]) refuse(`operator ${operator} is unsupported`);
   const [read, parse, match] = operators[operator];

@@ -20,7 +20,9 @@ var errOutOfScope = refusal.New(refusal.Denied, "the request does not name one o
 func (c caller) isDeployer() bool { return slices.Contains(c.roles, Deployer) }
 
 // sees reports whether an operator may know of a service.
-func (c caller) sees(service string) bool { return !c.isDeployer() || c.scope.Allows(service) }
+func (c caller) sees(service string) bool {
+	return !c.may([]Role{Deployer, Evaluator}) || c.scope.Allows(service)
+}
 
 // authorize applies the restrictions that depend on the request's content. A deployer
 // is denied any request whose service is unknown here.
@@ -33,9 +35,11 @@ func (c *caller) authorize(req any) error {
 	}
 	var service string
 	switch r := req.(type) {
-	case *donav1.ListServicesRequest: // the handler filters the response
+	case *donav1.ListServicesRequest, *donav1.ListServiceSummariesRequest: // the handler filters the response
 		return nil
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
+		return nil
+	case *donav1.ApplyRequest: // the handler authorizes each service and each change
 		return nil
 	case *donav1.SetServicePolicyRequest:
 		if err := denyAdminSettings(r); err != nil {

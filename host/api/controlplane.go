@@ -5,10 +5,12 @@ import (
 	"fmt"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/xds"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -16,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins"
 )
 
 // ControlPlane serves dona.v1.ControlPlane. Its fields are set once, before the
@@ -25,6 +28,8 @@ type ControlPlane struct {
 
 	// Redact removes secrets from a policy for display. Optional.
 	Redact func(*donav1.ServicePolicy) *donav1.ServicePolicy
+	// RedactConfig does the same for one plugin's configuration. Optional.
+	RedactConfig func(plugins.ID, *structpb.Struct) *structpb.Struct
 
 	Store    store.Store
 	Audit    *audit.Log
@@ -48,6 +53,7 @@ type ControlPlane struct {
 	watches  watches
 	sharings sharings
 	ingress  ingressFeed
+	xds      xds.Server
 }
 
 // Checks knows the health of what is checked.

@@ -117,6 +117,8 @@ func testDelete(t *testing.T, st *keyLog) {
 		return !slices.ContainsFunc(s.status("web").Deployments, func(d *donav1.Deployment) bool { return d.State != donav1.Deployment_STATE_FAILED })
 	})
 	fatal(t, s.start(start(nil)))
+	call(codes.OK, "ControlRollout", `{"service":"web","action":"ACTION_ABORT","reason":"for the history"}`, "ABORTED")
+	fatal(t, s.start(start(nil)))
 	call(codes.FailedPrecondition, "DeleteService", web, "endpoints")
 	_, err = beats.CloseAndRecv()
 	fatal(t, err)

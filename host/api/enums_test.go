@@ -46,6 +46,11 @@ func unknownEnums(t *testing.T, f *fleet) {
 	task, err := f.tasks(ctx(t), "i1").Recv()
 	fatal(t, err)
 	f.available(1)
+	// An unchecked proxy, which the Extract case cannot take.
+	_, err = f.pools.ImportProxies(ctx(t), &controlplanev1.ImportProxiesRequest{Upstream: "dc", List: "198.51.100.9:3128"})
+	fatal(t, err)
+	unchecked, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{State: "NEW"})
+	fatal(t, err)
 	// Of each request that has an enum, one that is taken as it is, and its call.
 	cases := map[string]struct {
 		request proto.Message
@@ -82,6 +87,13 @@ func unknownEnums(t *testing.T, f *fleet) {
 			&controlplanev1.ReportObservationsRequest{CheckerId: "c1", Observations: []*controlplanev1.HealthObservation{seen(task, sick)}},
 			func(m proto.Message) error {
 				_, err := f.checker().ReportObservations(ctx(t), m.(*controlplanev1.ReportObservationsRequest))
+				return err
+			},
+		},
+		"UpdateProxy": {
+			&controlplanev1.UpdateProxyRequest{ProxyId: unchecked.Proxies[0].Proxy.ProxyId, Action: controlplanev1.UpdateProxyRequest_ACTION_DISABLE},
+			func(m proto.Message) error {
+				_, err := f.pools.UpdateProxy(ctx(t), m.(*controlplanev1.UpdateProxyRequest))
 				return err
 			},
 		},

@@ -57,7 +57,7 @@ func (g *guard) serve(ctx context.Context, c client, method string, stream bool,
 			return err
 		}
 	}
-	rule := Policy[method] // the zero rule allows no role
+	rule := ruleOf(method) // the zero rule allows no role
 	if err := g.admit(ctx, c, method, &rule, stream, req); err != nil {
 		return err
 	}
@@ -124,12 +124,12 @@ func (g *guard) admit(ctx context.Context, c client, method string, rule *Rule, 
 // needsStore reports whether a method is unavailable while the host waits for its store.
 func needsStore(method string) bool {
 	for _, service := range []grpc.ServiceDesc{donav1.ControlPlane_ServiceDesc, donav1.Access_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc,
-		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc} {
+		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc, donav1.Insights_ServiceDesc, donav1.Declarative_ServiceDesc} {
 		if strings.HasPrefix(method, "/"+service.ServiceName+"/") {
 			return true
 		}
 	}
-	return false
+	return method == adsMethod || method == lrsMethod || method == ofrepMethod
 }
 
 // ended reports whether a stream was cancelled because its credential became invalid.

@@ -116,6 +116,8 @@ func (e *Edge) ProtectMetrics(next http.Handler) http.Handler {
 			http.Error(w, status.Convert(err).Message(), http.StatusUnauthorized)
 		case err != nil:
 			http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
+		case c.may([]Role{Evaluator}):
+			http.Error(w, "an evaluator may not read metrics; use a viewer token", http.StatusForbidden)
 		case c.isDeployer():
 			http.Error(w, "a deployer may not read metrics; use a viewer token", http.StatusForbidden)
 		default:

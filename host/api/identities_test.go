@@ -200,6 +200,12 @@ func TestOtherObjects(t *testing.T) {
 			s, err := donav1.NewControlPlaneClient(conn).WatchConfig(ctx(t), &donav1.WatchConfigRequest{Service: "api", CallerService: name})
 			return recv(s, &donav1.ConfigSnapshot{}, err)
 		}, codes.OK},
+		adsMethod: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			return openXDS(t, conn, adsMethod, subscription(name, rdsType, "api")).RecvMsg(&donav1.Empty{})
+		}, codes.OK},
+		lrsMethod: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			return openXDS(t, conn, lrsMethod, loadReport(name, "api", 0)).RecvMsg(&donav1.Empty{})
+		}, codes.OK},
 		donav1.ControlPlane_WatchIngress_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			s, err := donav1.NewControlPlaneClient(conn).WatchIngress(ctx(t), &donav1.WatchIngressRequest{CallerService: name})
 			return recv(s, &donav1.IngressRules{}, err)

@@ -281,6 +281,8 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.HostAdmin_BackupStore_FullMethodName,
 			donav1.HostAdmin_PruneAudit_FullMethodName,
 			controlplanev1.PoolAdmin_ImportProxies_FullMethodName, // many transactions, one after the other
+			donav1.Declarative_Apply_FullMethodName,               // transactions and preflight queries for each of many services
+			donav1.Declarative_Diff_FullMethodName,
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)
 		}

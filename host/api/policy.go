@@ -24,6 +24,8 @@ const (
 	Host     Role = "host"     // another host: host/<id>
 	Viewer   Role = "viewer"   // a read-only operator
 	Deployer Role = "deployer" // an operator of named services
+
+	Evaluator Role = "evaluator" // an OFREP client of named services
 )
 
 // Rule is one row of the table: who may call an RPC, how much and how often.
@@ -88,6 +90,13 @@ func imported() Rule {
 	return r
 }
 
+// serviceFiles carries the configuration of many services.
+func serviceFiles(also ...Role) Rule {
+	r := admin(also...)
+	r.MaxBytes, r.Rate, r.Burst, r.Cap = 4<<20, 10, 100, time.Minute
+	return r
+}
+
 // ofWorker is a call that keeps a worker going.
 func ofWorker(rate float64, burst int) Rule {
 	return Rule{Roles: workers, Object: "worker_id", MaxBytes: smallMessage, Rate: rate, Burst: burst, Class: Vital}
@@ -128,6 +137,9 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
+	adsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	lrsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+
 	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
 	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(Deployer),
@@ -166,6 +178,7 @@ var Policy = map[string]Rule{
 	controlplanev1.PoolAdmin_ImportProxies_FullMethodName:      imported(),
 	controlplanev1.PoolAdmin_ListProxies_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(Viewer),
+	controlplanev1.PoolAdmin_UpdateProxy_FullMethodName:        admin(),
 	controlplanev1.PoolAdmin_BeginDrain_FullMethodName:         admin(),
 	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
 	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),
@@ -188,6 +201,17 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_ListIdentities_FullMethodName:    admin(),
 	donav1.HostAdmin_RevokeIdentity_FullMethodName:    admin(),
 	donav1.HostAdmin_ReinstateIdentity_FullMethodName: admin(),
+
+	donav1.Insights_ListServiceSummaries_FullMethodName: admin(Viewer, Deployer),
+	donav1.Insights_ListRollouts_FullMethodName:         admin(Viewer, Deployer),
+	donav1.Insights_GetRollout_FullMethodName:           admin(Viewer, Deployer),
+	donav1.Insights_ListAuditEntries_FullMethodName:     admin(Viewer, Deployer),
+	donav1.Insights_GetEvidence_FullMethodName:          admin(Viewer, Deployer),
+	donav1.Insights_Explain_FullMethodName:              admin(Viewer, Deployer),
+
+	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
+	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),
+	donav1.Declarative_Export_FullMethodName: admin(Viewer, Deployer),
 
 	donav1.Access_CreateApiToken_FullMethodName: admin(),
 	donav1.Access_ListApiTokens_FullMethodName:  admin(),

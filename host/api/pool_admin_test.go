@@ -152,6 +152,24 @@ func TestPagesOfProxies(t *testing.T) {
 			}
 		}
 	}
+	var found []string
+	search := &controlplanev1.ListProxiesRequest{State: "available", PageSize: 5}
+	for range n / 5 {
+		resp, err := f.pools.ListProxies(ctx(t), search)
+		fatal(t, err)
+		for _, p := range resp.Proxies {
+			found = append(found, p.Proxy.ProxyId)
+		}
+		if search.PageToken = resp.NextPageToken; resp.Total != n {
+			t.Errorf("the total is %d, want %d", resp.Total, n)
+		}
+	}
+	if slices.Sort(found); !slices.Equal(found, want) || search.PageToken != "" {
+		t.Errorf("filtered pages have %v, want %v", found, want)
+	}
+	if got, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{Query: " 2.99:80"}); len(got.GetProxies()) != 1 || got.Proxies[0].Proxy.Host != "192.0.2.99" {
+		t.Errorf("search by address: %v, %v", got, err)
+	}
 	got, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{Upstream: "nope"})
 	if err != nil || len(got.Proxies) != 0 {
 		t.Errorf("of no upstream: %v, %v", got, err)

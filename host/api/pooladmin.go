@@ -77,3 +77,16 @@ func (s *PoolAdmin) Extract(ctx context.Context, req *controlplanev1.ExtractRequ
 func (s *PoolAdmin) GetAvailability(ctx context.Context, _ *controlplanev1.GetAvailabilityRequest) (*controlplanev1.GetAvailabilityResponse, error) {
 	return s.Pool.Availability(ctx)
 }
+
+// proxyUpdater is the optional part of Reserve that UpdateProxy needs.
+type proxyUpdater interface {
+	UpdateProxy(ctx context.Context, actor string, req *controlplanev1.UpdateProxyRequest) (*controlplanev1.ProxyStatus, error)
+}
+
+// UpdateProxy disables, enables or removes a proxy.
+func (s *PoolAdmin) UpdateProxy(ctx context.Context, req *controlplanev1.UpdateProxyRequest) (*controlplanev1.ProxyStatus, error) {
+	if p, ok := s.Pool.(proxyUpdater); ok {
+		return p.UpdateProxy(ctx, actor(ctx), req)
+	}
+	return s.UnimplementedPoolAdminServer.UpdateProxy(ctx, req)
+}

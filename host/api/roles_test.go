@@ -50,14 +50,14 @@ func (u *user) transports() map[string]func(method, body string) error {
 func TestAuthorizationMatrix(t *testing.T) {
 	const (
 		anyone   = "Check Watch List GetCaller "
-		workload = "RegisterEndpoint ReportStats "
+		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
 		watches  = "WatchConfig WatchIngress GetDrainStatus "
-		reads    = "GetStatus WatchStatus ListServices ListArtifacts ListReleases GetAttestation "
+		reads    = "Diff Export GetStatus WatchStatus ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability "
-		deployer = reads + "SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
+		deployer = reads + "Apply SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"
 	)
@@ -108,7 +108,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("GetStatus WatchStatus ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("Export GetStatus WatchStatus ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m
@@ -121,7 +121,10 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 	fatal(t, err)
 	token, everything := s.newToken("deployer", "web", "pr-*").Token, s.newToken("deployer", "*").Token
 	for method, rule := range api.Policy {
-		if name := path.Base(method); slices.Contains(rule.Roles, api.Deployer) && scopedRequests[name] == "" && name != "ListServices" {
+		if method == donav1.Declarative_Apply_FullMethodName || method == donav1.Declarative_Diff_FullMethodName {
+			continue // these return denials as problems; see TestApplyGrantsNoExtraPermissions
+		}
+		if name := path.Base(method); slices.Contains(rule.Roles, api.Deployer) && scopedRequests[name] == "" && name != "ListServices" && name != "ListServiceSummaries" {
 			t.Errorf("%s is missing from scopedRequests", name)
 		}
 	}
@@ -130,10 +133,18 @@ func TestDeployerIsConfinedToItsServices(t *testing.T) {
 		if list, err := u.json(controlPlane+"ListServices", ""); list != `{"services":["pr-7","web"]}` {
 			t.Errorf("ListServices: %s, %v", list, err)
 		}
+		if list, err := u.json(donav1.Insights_ListServiceSummaries_FullMethodName, ""); strings.Contains(list, "web2") || !strings.Contains(list, `"total":2`) {
+			t.Errorf("ListServiceSummaries: %s, %v", list, err)
+		}
 		for transport, call := range u.transports() {
-			for name, body := range scopedRequests {
+			for method := range api.Policy {
+				name := path.Base(method)
+				body, scoped := scopedRequests[name]
+				if !scoped {
+					continue
+				}
 				for _, other := range []string{"web2", "missing", "@host", ""} {
-					refused(t, transport+" "+name+" "+other, call(controlPlane+name, strings.ReplaceAll(body, "$", other)), codes.PermissionDenied, "this deployer's services")
+					refused(t, transport+" "+name+" "+other, call(method, strings.ReplaceAll(body, "$", other)), codes.PermissionDenied, "this deployer's services")
 				}
 			}
 			for _, c := range []struct {

@@ -126,6 +126,9 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterWorkerControlPlaneServer(server, controlplanev1.UnimplementedWorkerControlPlaneServer{})
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
+	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
+	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))
+	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
 	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
 	donav1.RegisterAccessServer(both, &accessServer{tokens: g.tokens})
@@ -204,15 +207,19 @@ func (s *guarded) RecvMsg(m any) error {
 	if !s.bounded {
 		return s.receive(m)
 	}
-	// The receive itself is left behind when ctx ends: the handler must return, which
-	// ends it.
+	return receiveWithin(s.ctx, s.receive, m)
+}
+
+// receiveWithin abandons the receive when ctx ends. The handler must then return, which
+// releases it.
+func receiveWithin(ctx context.Context, receive func(any) error, m any) error {
 	received := make(chan error, 1)
-	go func() { received <- s.receive(m) }()
+	go func() { received <- receive(m) }()
 	select {
 	case err := <-received:
 		return err
-	case <-s.ctx.Done():
-		return s.ctx.Err()
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }
 

@@ -82,6 +82,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		reply.Policy = s.Redact(reply.Policy)
 	}
 	reply.Watchers = s.watchers(name)
+	s.addXDSStatus(reply, built)
 	return reply, built, nil
 }
 

@@ -33,6 +33,9 @@ func (c *Counts) Exposure(flag, variant, reason string, version, n uint64) {
 	c.add("flag.exposure "+flag+" "+variant+" "+reason, version, n)
 }
 
+// XDSCaller notes an actor that uses xDS and therefore reports no decisions.
+func (c *Counts) XDSCaller(actor string) { c.add("xds.callers "+actor, 0, 1) }
+
 // Gap counts n reports that were lost, entirely or in part.
 func (c *Counts) Gap(reason string, n uint64) { c.add(gapPrefix+reason, 0, n) }
 
@@ -56,19 +59,23 @@ func (c *Counts) sorted() []*statev1.PendingCount {
 }
 
 // dimensions is how many values follow each kind in a row's key.
-var dimensions = map[string]int{"call.decision": 4, "flag.exposure": 3, "stats.gap": 1}
+var dimensions = map[string]int{"call.decision": 4, "flag.exposure": 3, "stats.gap": 1, "xds.callers": 1}
 
 func invalidRow(row *statev1.PendingCount) bool {
 	kind, rest, _ := strings.Cut(row.GetKey(), " ")
 	return rest == "" || strings.Count(rest, " ")+1 != dimensions[kind]
 }
 
-// exposuresPerEntry keeps an entry with the longest names below MaxLine.
-const exposuresPerEntry = 200
+// These keep an entry with the longest names below MaxLine.
+const (
+	exposuresPerEntry = 200
+	callersPerEntry   = 25
+)
 
 // entries returns the summary entries, without actor and period.
 func (c *Counts) entries() (entries []Entry) {
 	var exposures [][]string
+	var callers []string
 	for _, row := range c.sorted() {
 		f := strings.Split(row.Key, " ")
 		version, count := strconv.FormatUint(row.ConfigVersion, 10), strconv.FormatUint(row.Count, 10)
@@ -79,6 +86,8 @@ func (c *Counts) entries() (entries []Entry) {
 			}})
 		case "stats.gap":
 			entries = append(entries, Entry{Kind: f[0], Detail: map[string]string{"reason": f[1], "missing": count}})
+		case "xds.callers":
+			callers = append(callers, f[1])
 		default:
 			exposures = append(exposures, []string{f[1], f[2], f[3], version, count})
 		}
@@ -93,6 +102,9 @@ func (c *Counts) entries() (entries []Entry) {
 			detail[name] = Value(column)
 		}
 		entries = append(entries, Entry{Kind: "flag.exposure", Detail: detail})
+	}
+	for actors := range slices.Chunk(callers, callersPerEntry) {
+		entries = append(entries, Entry{Kind: "xds.callers", Detail: map[string]string{"callers": Value(actors), "note": "no per-decision records"}})
 	}
 	return entries
 }

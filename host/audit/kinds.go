@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256"
+	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred"
 	endpointKeys = "endpoint_id variant region reason"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256"
@@ -41,6 +41,7 @@ var kinds = func() map[string][]string {
 		"endpoint.gone":      endpointKeys,
 		"call.decision":      "decision allowed_regions endpoint_id endpoint_region rule_id config_version count note from_ms to_ms",
 		"stats.gap":          "reporter_id missing reason from_ms to_ms",
+		"xds.callers":        "callers note from_ms to_ms",
 		"audit.expire":       "chain first_seq last_seq last_hash",
 		"plugin.start":       pluginKeys,
 		"plugin.crash":       pluginKeys,
@@ -57,6 +58,7 @@ var kinds = func() map[string][]string {
 		"release.create":     "id number artifact_id variant",
 		"artifact.delete":    "id version digest reason",
 		"release.delete":     "id number artifact_id variant reason",
+		"service.apply":      "changed reason",
 		"service.delete":     "complete reason",
 		"apitoken.create":    "token_id name role services not_after_ms",
 		"apitoken.revoke":    "token_id name",
@@ -76,6 +78,7 @@ var kinds = func() map[string][]string {
 		"pool.routing":       "name enabled",
 		"pool.upstream":      "name enabled",
 		"pool.import":        "added rejected",
+		"pool.proxy":         "proxy_id action",
 		"pool.drain":         "proxy_id worker_id assignment_epoch state",
 		"pool.extract":       "extraction_id count proxy_ids",
 	} {

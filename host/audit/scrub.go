@@ -21,7 +21,7 @@ import (
 // onData are the kinds of what data needs: endpoints, decisions, identities, the store,
 // plugins. They go on when a chain is damaged.
 var onData = map[string]bool{
-	"endpoint.register": true, "endpoint.gone": true, "call.decision": true, "flag.exposure": true, "stats.gap": true,
+	"endpoint.register": true, "endpoint.gone": true, "call.decision": true, "flag.exposure": true, "stats.gap": true, "xds.callers": true,
 	"plugin.start": true, "plugin.crash": true, "plugin.quarantine": true, "plugin.reject": true,
 	"svid.issue": true, "clock.step": true, "log.recovered": true, "store.adopt": true, "store.replicas": true,
 }

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"net"
 	"strconv"
-	"strings"
 	"time"
+
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // auditSettings limit the growth of the audit log and connect the hosts' archives.
@@ -39,14 +40,10 @@ func auditSettings() []Setting {
 }
 
 func setAuditBudget(c *Config, v string) error {
-	digits, shift := strings.TrimSuffix(v, "MiB"), 20
-	if digits == v {
-		digits, shift = strings.TrimSuffix(v, "GiB"), 30
+	n, err := units.Size(v)
+	if err != nil || n > 0 && n < 1e6 {
+		return fmt.Errorf("must be 0 or a size of at least 1MB, such as 64MiB, got %q", short(v))
 	}
-	n, err := strconv.ParseUint(digits, 10, 20)
-	if err != nil || digits == v && n != 0 {
-		return fmt.Errorf("must be 0 or a size in MiB or GiB, such as 64MiB, got %q", short(v))
-	}
-	c.AuditMaxBytes = n << shift
+	c.AuditMaxBytes = uint64(n)
 	return nil
 }

@@ -53,6 +53,9 @@ type Config struct {
 	LogLevel string
 	LogJSON  bool
 
+	NotificationsFile  string // empty = none
+	MetricsMaxServices int
+
 	RolesFile    string   // maps SPIFFE IDs to roles; empty = none
 	AllowedHosts []string // lower case
 
@@ -83,6 +86,8 @@ type Config struct {
 	PluginRunDir  string
 	PluginBackoff Backoff
 	Plugins       map[string]Plugin // by "<kind>/<name>"
+
+	Warnings []Problem // about values that are valid but probably unintended
 }
 
 // Caps bound what is open on the gRPC listener at once. 0 is no bound.
@@ -123,6 +128,8 @@ type Setting struct {
 	Bool    bool
 
 	list bool // the file may give a sequence, which set receives comma-separated
+	path bool // ~ and variables are expanded
+	enum bool // set receives lower case
 	set  func(c *Config, value string) error
 }
 
@@ -148,7 +155,7 @@ func Settings() []Setting {
 		{Key: "dev", Flag: "dev", Default: "false", Bool: true,
 			Help: "development mode: loopback only, plaintext, no authentication, gRPC reflection",
 			set:  boolean(func(c *Config) *bool { return &c.Dev })},
-		{Key: "data_dir", Flag: "data-dir", Default: "./.dona",
+		{Key: "data_dir", Flag: "data-dir", Default: "./.dona", path: true,
 			Help: "directory for the embedded store, keys and audit archives; created with mode 0700",
 			set:  text(func(c *Config) *string { return &c.DataDir })},
 		{Key: "grpc.listen", Flag: "grpc-listen", Default: "127.0.0.1:7600",
@@ -157,7 +164,7 @@ func Settings() []Setting {
 		{Key: "bootstrap.listen", Flag: "bootstrap-listen", Default: "127.0.0.1:7601",
 			Help: "listen address for exchanging bootstrap tokens for SVIDs; with --dev, disabled unless set",
 			set:  address(func(c *Config) *string { return &c.BootstrapListen })},
-		{Key: "bootstrap.reach", Flag: "bootstrap-reach", Default: "loopback",
+		{Key: "bootstrap.reach", Flag: "bootstrap-reach", Default: "loopback", enum: true,
 			Help: "loopback (TLS or plaintext), tls (any address, TLS only) or plaintext-over-the-network (insecure: tokens can be intercepted)",
 			set: func(c *Config, v string) error {
 				switch v {
@@ -182,7 +189,7 @@ func Settings() []Setting {
 				}
 				return fmt.Errorf("must be a loopback address such as 127.0.0.1:7603 because it is plaintext, got %q", short(v))
 			}},
-		{Key: "identity.dir", Flag: "identity-dir", Default: "",
+		{Key: "identity.dir", Flag: "identity-dir", Default: "", path: true,
 			Help: "directory with the host's cert.pem, key.pem and bundle.pem, reloaded on change; ignored with --dev",
 			set:  text(func(c *Config) *string { return &c.IdentityDir })},
 		{Key: "environment", Flag: "environment", Default: "",
@@ -194,7 +201,7 @@ func Settings() []Setting {
 				c.Environment = v
 				return nil
 			}},
-		{Key: "grpc.plaintext", Flag: "grpc-plaintext", Default: "never",
+		{Key: "grpc.plaintext", Flag: "grpc-plaintext", Default: "never", enum: true,
 			Help: "never, or anyone-who-connects-is-an-operator (insecure: disables TLS and authentication; proxy credentials are still sent only over loopback)",
 			set: func(c *Config, v string) error {
 				if v != "never" && v != plaintextWords {
@@ -218,7 +225,7 @@ func Settings() []Setting {
 				c.MemoryLimit, err = size(v)
 				return err
 			}},
-		{Key: "debug.socket", Flag: "debug-socket", Default: "",
+		{Key: "debug.socket", Flag: "debug-socket", Default: "", path: true,
 			Help: "Unix socket (mode 0600) that serves Go profiles (net/http/pprof)",
 			set: func(c *Config, v string) error {
 				if len(v) > maxSocketPath || strings.ContainsAny(v, "\n\x00") {
@@ -243,22 +250,22 @@ func Settings() []Setting {
 				c.RedisReplicas = n
 				return nil
 			}},
-		{Key: "store.redis.password_file", Flag: "redis-password-file", Default: "",
+		{Key: "store.redis.password_file", Flag: "redis-password-file", Default: "", path: true,
 			Help: "file containing the Redis password",
 			set:  text(func(c *Config) *string { return &c.Redis.PasswordFile })},
-		{Key: "store.redis.sentinel_password_file", Flag: "redis-sentinel-password-file", Default: "",
+		{Key: "store.redis.sentinel_password_file", Flag: "redis-sentinel-password-file", Default: "", path: true,
 			Help: "file containing the Sentinel password",
 			set:  text(func(c *Config) *string { return &c.Redis.SentinelPasswordFile })},
 		{Key: "store.redis.sentinel_user", Flag: "redis-sentinel-user", Default: "",
 			Help: "ACL user for the Sentinels; their default user if unset",
 			set:  text(func(c *Config) *string { return &c.Redis.SentinelUser })},
-		{Key: "store.redis.cert_file", Flag: "redis-cert-file", Default: "",
+		{Key: "store.redis.cert_file", Flag: "redis-cert-file", Default: "", path: true,
 			Help: "PEM client certificate for Redis and Sentinels; requires rediss",
 			set:  text(func(c *Config) *string { return &c.Redis.CertFile })},
-		{Key: "store.redis.key_file", Flag: "redis-key-file", Default: "",
+		{Key: "store.redis.key_file", Flag: "redis-key-file", Default: "", path: true,
 			Help: "PEM private key of store.redis.cert_file",
 			set:  text(func(c *Config) *string { return &c.Redis.KeyFile })},
-		{Key: "store.redis.ca_file", Flag: "redis-ca-file", Default: "",
+		{Key: "store.redis.ca_file", Flag: "redis-ca-file", Default: "", path: true,
 			Help: "PEM CA certificates for verifying the Redis server; requires rediss",
 			set:  text(func(c *Config) *string { return &c.Redis.CAFile })},
 		{Key: "store.redis.server_name", Flag: "redis-server-name", Default: "",
@@ -273,7 +280,7 @@ func Settings() []Setting {
 				c.TrustDomain = v
 				return nil
 			}},
-		{Key: "audit.key_file", Flag: "attestation-key", Default: "",
+		{Key: "audit.key_file", Flag: "attestation-key", Default: "", path: true,
 			Help: "file (mode 0600) containing the attestation signing key; if unset, attestation.key is generated in the data directory",
 			set:  text(func(c *Config) *string { return &c.AttestationKey })},
 		{Key: "audit.keep", Flag: "audit-keep", Default: "2160h",
@@ -289,7 +296,7 @@ func Settings() []Setting {
 				c.AuditMaxEntries = n
 				return nil
 			}},
-		{Key: "log.level", Flag: "log-level", Default: "info",
+		{Key: "log.level", Flag: "log-level", Default: "info", enum: true,
 			Help: "trace, debug, info, warn or error",
 			set: func(c *Config, v string) error {
 				switch v {
@@ -314,13 +321,13 @@ func Settings() []Setting {
 		{Key: "checks.timeout", Flag: "check-timeout", Default: "5s",
 			Help: "health check timeout",
 			set:  duration(func(c *Config) *time.Duration { return &c.CheckTimeout }, 10*time.Millisecond, time.Minute)},
-		{Key: "pool.lists_dir", Flag: "pool-lists-dir", Default: "",
+		{Key: "pool.lists_dir", Flag: "pool-lists-dir", Default: "", path: true,
 			Help: "root directory for upstream proxy lists; file sources are disabled if unset",
 			set:  text(func(c *Config) *string { return &c.PoolLists })},
-		{Key: "pool.secrets_dir", Flag: "pool-secrets-dir", Default: "",
+		{Key: "pool.secrets_dir", Flag: "pool-secrets-dir", Default: "", path: true,
 			Help: "root directory for secretRef file:NAME credentials (mode 0600); only env:NAME works if unset",
 			set:  text(func(c *Config) *string { return &c.PoolSecrets })},
-		{Key: "pool.tokens_file", Flag: "pool-tokens-file", Default: "",
+		{Key: "pool.tokens_file", Flag: "pool-tokens-file", Default: "", path: true,
 			Help: "file (mode 0600) with a name:sha256 line per bearer token for HTTP extraction; reloaded on change",
 			set:  text(func(c *Config) *string { return &c.PoolTokens })},
 		{Key: "identity.ttl", Flag: "identity-ttl", Default: "1h",
@@ -332,16 +339,16 @@ func Settings() []Setting {
 		{Key: "identity.host_keys", Flag: "identity-host-keys", Default: "false", Bool: true,
 			Help: "generate a private key for a workload that sends no CSR; the key is sent over the network",
 			set:  boolean(func(c *Config) *bool { return &c.HostKeys })},
-		{Key: "identity.ca_cert", Flag: "identity-ca-cert", Default: "",
+		{Key: "identity.ca_cert", Flag: "identity-ca-cert", Default: "", path: true,
 			Help: "PEM CA certificate, followed by its issuers if it is an intermediate; if unset, a CA is generated in the data directory",
 			set:  text(func(c *Config) *string { return &c.CACert })},
-		{Key: "identity.ca_key", Flag: "identity-ca-key", Default: "",
+		{Key: "identity.ca_key", Flag: "identity-ca-key", Default: "", path: true,
 			Help: "file (mode 0600) containing the PEM CA key",
 			set:  text(func(c *Config) *string { return &c.CAKey })},
-		{Key: "plugins.dir", Flag: "plugin-dir", Default: "",
+		{Key: "plugins.dir", Flag: "plugin-dir", Default: "", path: true,
 			Help: "directory for external plugins and plugins.lock; with --dev, unpinned plugins also run",
 			set:  text(func(c *Config) *string { return &c.PluginDir })},
-		{Key: "plugins.run_dir", Flag: "plugin-run-dir", Default: "",
+		{Key: "plugins.run_dir", Flag: "plugin-run-dir", Default: "", path: true,
 			Help: "private directory (absolute path, at most 53 bytes) for plugin sockets and script copies; defaults to one in TMPDIR, or in /dev/shm if that is read-only",
 			set:  text(func(c *Config) *string { return &c.PluginRunDir })},
 		{Key: "plugins.attach", Flag: "attach", Default: "",
@@ -353,7 +360,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, slices.Concat(auditSettings(), accessSettings(), identitySettings(), controlPlane())...)
+	}, slices.Concat(auditSettings(), accessSettings(), monitoringSettings(), identitySettings(), controlPlane())...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.

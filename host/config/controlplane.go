@@ -2,10 +2,13 @@ package config
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // ControlPlane is what the host lets its callers send and hold, workers and checkers
@@ -55,6 +58,22 @@ func other(key, written string) string {
 // others are sections of the file that other programs read.
 var others = map[string]bool{"gateway": true, "checker": true, "controlPlane.gatewayTLS": true, "controlPlane.checkerTLS": true}
 
+// IsKey reports whether a dotted path is a setting or section of the file that the host
+// shares with other programs.
+func IsKey(path string) bool {
+	settings, i := settingsByKey(), strings.LastIndexByte(path, '.')
+	return slices.Contains(under(settings, path[:i+1]), path[i+1:])
+}
+
+func setMessageLimit(c *Config, v string) error {
+	n, err := units.Size(v)
+	if err != nil || n < leastMessage || n > mostMessage {
+		return fmt.Errorf("must be between %d and %d bytes, got %q", leastMessage, mostMessage, short(v))
+	}
+	c.ControlPlane.MaxMessageBytes = int(n)
+	return nil
+}
+
 // controlPlane lists the settings below controlPlane.
 func controlPlane() []Setting {
 	whole := func(at func(*ControlPlane) *int, least, most int) func(*Config, string) error {
@@ -74,7 +93,7 @@ func controlPlane() []Setting {
 		return text(func(c *Config) *string { return at(&c.ControlPlane) })
 	}
 	return []Setting{
-		{Key: "controlPlane.tls.mode", Flag: "tls-mode", Default: "mtls",
+		{Key: "controlPlane.tls.mode", Flag: "tls-mode", Default: "mtls", enum: true,
 			Help: "mtls, or disabled (no TLS or authentication; grpc.listen and http.listen must be on loopback)",
 			set: func(c *Config, v string) error {
 				if v != "mtls" && v != "disabled" {
@@ -83,18 +102,18 @@ func controlPlane() []Setting {
 				c.ControlPlane.TLSDisabled = v == "disabled"
 				return nil
 			}},
-		{Key: "controlPlane.tls.cert", Flag: "tls-cert", Default: "",
+		{Key: "controlPlane.tls.cert", Flag: "tls-cert", Default: "", path: true,
 			Help: "the host's PEM certificate, as an alternative to identity.dir; requires tls.key and tls.ca",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSCert })},
-		{Key: "controlPlane.tls.key", Flag: "tls-key", Default: "",
+		{Key: "controlPlane.tls.key", Flag: "tls-key", Default: "", path: true,
 			Help: "file (mode 0600) containing the host's PEM private key",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSKey })},
-		{Key: "controlPlane.tls.ca", Flag: "tls-ca", Default: "",
+		{Key: "controlPlane.tls.ca", Flag: "tls-ca", Default: "", path: true,
 			Help: "PEM CA bundle for verifying callers",
 			set:  file(func(c *ControlPlane) *string { return &c.TLSCA })},
 		{Key: "controlPlane.maxMessageBytes", Flag: "max-message-bytes", Default: "4194304",
 			Help: "maximum size of a received message in bytes, 65536 to 4194304; some methods have lower limits",
-			set:  whole(func(c *ControlPlane) *int { return &c.MaxMessageBytes }, leastMessage, mostMessage)},
+			set:  setMessageLimit},
 		{Key: "controlPlane.maxConcurrentStreams", Flag: "max-concurrent-streams", Default: "250",
 			Help: "maximum concurrent calls per connection, 8 to 100000; clients queue the rest",
 			set:  whole(func(c *ControlPlane) *int { return &c.MaxConcurrentStreams }, 8, 100_000)},

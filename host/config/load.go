@@ -1,9 +1,7 @@
 package config
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -13,6 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
 const maxDepth = 8
@@ -27,7 +27,7 @@ type Error = strict.Error
 // the flags that were given, by flag name. Every problem is reported in one
 // *Error.
 func Load(file string, environ []string, flags map[string]string) (*Config, error) {
-	l := loader{config: Defaults(), from: map[string]string{}}
+	l := loader{config: Defaults(), from: map[string]string{}, values: map[string]string{}}
 	if file != "" {
 		l.file(file)
 	}
@@ -37,6 +37,8 @@ func Load(file string, environ []string, flags map[string]string) (*Config, erro
 			l.set(s, "--"+s.Flag, value)
 		}
 	}
+	l.expandPaths(environ)
+	l.checkPasswordFiles()
 	l.config.Plaintext = l.config.Plaintext || l.config.ControlPlane.TLSDisabled
 	l.config.Identities = !l.config.Dev && !l.config.Plaintext || l.from["bootstrap.listen"] != ""
 	if len(l.problems) == 0 {
@@ -56,6 +58,7 @@ func Load(file string, environ []string, flags map[string]string) (*Config, erro
 type loader struct {
 	config   *Config
 	from     map[string]string // key -> where its value comes from
+	values   map[string]string // key -> its value
 	problems []Problem
 	name     string
 }
@@ -70,11 +73,14 @@ func (l *loader) set(s Setting, where, value string) {
 
 // setAs is set for a key that may be another name of the setting.
 func (l *loader) setAs(s Setting, written, where, value string) {
+	if s.enum {
+		value = units.Keyword(value)
+	}
 	if err := s.set(l.config, value); err != nil {
 		l.add(where, written, "%s", err)
 		return
 	}
-	l.from[s.Key] = where
+	l.from[s.Key], l.values[s.Key] = where, value
 }
 
 func (l *loader) environ(environ []string) {
@@ -97,30 +103,30 @@ func (l *loader) file(name string) {
 		l.add(name, "", "%s", err)
 		return
 	}
-	var doc yaml.Node
-	decoder := yaml.NewDecoder(strings.NewReader(string(data)))
-	if err := decoder.Decode(&doc); err != nil {
-		if !errors.Is(err, io.EOF) { // an empty file says nothing, which is allowed
-			l.add(name, "", "is not valid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
-		}
-		return
+	root, problem := yamldoc.Parse(data)
+	if problem != nil {
+		l.add(fmt.Sprintf("%s:%d:%d", name, problem.Line, problem.Column), "", "%s", problem.Text)
+	} else if root != nil {
+		l.mapping(root, "", settingsByKey(), 0)
 	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		l.add(name, "", "must contain only one YAML document")
-		return
-	}
+}
+
+func settingsByKey() map[string]Setting {
 	settings := map[string]Setting{}
 	for _, s := range Settings() {
 		settings[s.Key] = s
 	}
-	l.mapping(doc.Content[0], "", settings, 0)
+	return settings
 }
+
+// isSection reports whether n is a mapping, which may be written without any entries.
+func isSection(n *yaml.Node) bool { return n.Kind == yaml.MappingNode || yamldoc.IsNull(n) }
 
 func (l *loader) at(n *yaml.Node) string { return fmt.Sprintf("%s:%d:%d", l.name, n.Line, n.Column) }
 
 // mapping walks a mapping below prefix, which ends with a dot or is empty.
 func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Setting, depth int) {
-	if n.Kind != yaml.MappingNode || depth > maxDepth {
+	if !isSection(n) || depth > maxDepth {
 		l.add(l.at(n), strings.TrimSuffix(prefix, "."), "must be a mapping of keys to values")
 		return
 	}
@@ -132,8 +138,8 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 			key = other
 		}
 		switch {
-		case keyNode.Kind != yaml.ScalarNode || value.Kind == yaml.AliasNode || keyNode.Anchor != "" || value.Anchor != "":
-			l.add(l.at(keyNode), short(key), "must not use anchors, aliases or non-scalar keys")
+		case keyNode.Kind != yaml.ScalarNode:
+			l.add(l.at(keyNode), short(key), "has a non-scalar key")
 			continue
 		case seen[key]:
 			l.add(l.at(keyNode), short(key), "is specified twice")
@@ -141,7 +147,7 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 		}
 		seen[key] = true
 		if others[key] {
-			if value.Kind != yaml.MappingNode {
+			if !isSection(value) {
 				l.add(l.at(value), key, "must be a mapping of keys to values")
 			}
 			continue
@@ -163,7 +169,11 @@ func (l *loader) mapping(n *yaml.Node, prefix string, settings map[string]Settin
 				l.add(l.at(value), written, "is an alias of %s, which is set at %s; remove one of them", other(key, written), before)
 				continue
 			}
-			l.setAs(s, written, l.at(value), value.Value)
+			if yamldoc.IsNull(value) {
+				l.setNull(s, written, l.at(value), value.Value)
+			} else {
+				l.setAs(s, written, l.at(value), value.Value)
+			}
 			continue
 		}
 		if kind, ok := strings.CutPrefix(key, "plugins."); ok && slices.Contains(pluginKinds, kind) {
@@ -215,7 +225,7 @@ func under(settings map[string]Setting, prefix string) []string {
 // plugins reads plugins.<kind>: a mapping of plugin names to what is set for
 // them.
 func (l *loader) plugins(n *yaml.Node, kind string) {
-	if n.Kind != yaml.MappingNode {
+	if !isSection(n) {
 		l.add(l.at(n), "plugins."+kind, "must be a mapping of plugin names to settings")
 		return
 	}
@@ -227,7 +237,7 @@ func (l *loader) plugins(n *yaml.Node, kind string) {
 			l.add(l.at(name), key, "is specified twice")
 			continue
 		}
-		if body.Kind != yaml.MappingNode {
+		if !isSection(body) {
 			l.add(l.at(body), key, "must be a mapping; valid keys: "+pluginSettings)
 			continue
 		}
@@ -245,6 +255,9 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 			continue
 		}
 		seen[keyNode.Value] = true
+		if name := keyNode.Value; yamldoc.IsNull(value) && name != "restricted" && name != "servers" && slices.Contains(strings.Split(pluginSettings, ", "), name) {
+			continue
+		}
 		if l.pluginCollection(&p, prefix, keyNode.Value, value) {
 			continue
 		}
@@ -261,7 +274,7 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 		case "override_builtin":
 			p.OverrideBuiltin = l.truth(value, key)
 		case "deadline":
-			d, err := time.ParseDuration(v)
+			d, err := units.Duration(v)
 			if err != nil || d < time.Millisecond || d > time.Minute {
 				l.add(l.at(value), key, "must be a duration between 1ms and 1m, got %q", short(v))
 			}
@@ -286,8 +299,9 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 }
 
 func (l *loader) truth(n *yaml.Node, key string) bool {
-	if n.Value != "true" && n.Value != "false" {
+	b, err := units.Bool(n.Value)
+	if err != nil {
 		l.add(l.at(n), key, "must be true or false, got %q", short(n.Value))
 	}
-	return n.Value == "true"
+	return b
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 const (
@@ -31,7 +32,7 @@ func ReadSecret(v strict.Value, configFile string) (s Secret) {
 		v.String(&s.Value, nil)
 		return s
 	}
-	v.Fields(strict.Fields{"file": readPath(configFile, &s.File), "env": func(v strict.Value) { v.String(&s.Env, nil) }})
+	v.Fields(strict.Fields{"file": readAbsPath(configFile, &s.File), "env": func(v strict.Value) { v.String(&s.Env, nil) }})
 	if (s.File == "") == (s.Env == "") {
 		v.Refuse("must be a value, {file: PATH} or {env: NAME}")
 	}
@@ -49,7 +50,7 @@ func (s Secret) Resolve() (string, error) {
 		return "", fmt.Errorf("environment variable %s is not set", s.Env)
 	case s.File != "":
 		data, err := secretfile.Read(s.File, maxSecretLen)
-		value := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n")
+		value := textfile.TrimBlankLines(string(data))
 		switch {
 		case err != nil:
 			return "", err
@@ -71,16 +72,25 @@ type PluginServer struct {
 	CAFile, CertFile, KeyFile, ServerName string
 }
 
-func readPath(configFile string, into *string) func(strict.Value) {
+func readAbsPath(configFile string, into *string) func(strict.Value) {
 	return func(v strict.Value) {
-		if v.String(into, nil); *into == "" || filepath.IsAbs(*into) {
+		if ReadPath(configFile, into)(v); *into == "" || filepath.IsAbs(*into) {
 			return
 		}
 		var err error
-		if *into, err = filepath.Abs(filepath.Join(filepath.Dir(configFile), *into)); err != nil {
+		if *into, err = filepath.Abs(*into); err != nil {
 			v.Refuse("%s", err)
 		}
 	}
+}
+
+// ReadPaths reads a list of paths that are relative to configFile, and makes them absolute.
+func ReadPaths(v strict.Value, configFile string) (paths []string) {
+	v.Items(maxEntries, func(i int, v strict.Value) {
+		paths = append(paths, "")
+		readAbsPath(configFile, &paths[i])(v)
+	})
+	return paths
 }
 
 func (l *loader) strictly(n *yaml.Node, key string, read func(strict.Value)) {
@@ -96,13 +106,7 @@ func (l *loader) pluginCollection(p *Plugin, prefix, name string, n *yaml.Node) 
 	case "secrets":
 		l.strictly(n, key, l.secrets(&p.Secrets))
 	case "read_paths":
-		l.strictly(n, key, func(v strict.Value) {
-			v.Items(maxEntries, func(_ int, v strict.Value) {
-				var path string
-				readPath(l.name, &path)(v)
-				p.ReadPaths = append(p.ReadPaths, path)
-			})
-		})
+		l.strictly(n, key, func(v strict.Value) { p.ReadPaths = ReadPaths(v, l.name) })
 	case "servers":
 		if !slices.Contains(serverPlugins, prefix) {
 			l.add(l.at(n), key, "applies only to the prometheus, http-json and webhook providers; use env")
@@ -133,11 +137,12 @@ func (l *loader) server(v strict.Value) (s PluginServer) {
 	secret := func(into *Secret) func(strict.Value) {
 		return func(v strict.Value) { *into = ReadSecret(v, l.name) }
 	}
+	v.NotEmpty("username", "password", "bearer_token", "ca_file", "cert_file", "key_file")
 	v.Fields(strict.Fields{
 		"url":      func(v strict.Value) { v.String(&s.URL, nil) },
 		"username": secret(&s.Username), "password": secret(&s.Password), "bearer_token": secret(&s.BearerToken),
 		"headers": l.secrets(&s.Headers),
-		"ca_file": readPath(l.name, &s.CAFile), "cert_file": readPath(l.name, &s.CertFile), "key_file": readPath(l.name, &s.KeyFile),
+		"ca_file": readAbsPath(l.name, &s.CAFile), "cert_file": readAbsPath(l.name, &s.CertFile), "key_file": readAbsPath(l.name, &s.KeyFile),
 		"server_name": func(v strict.Value) { v.String(&s.ServerName, nil) },
 	}, "url")
 	s.URL = strings.TrimSuffix(s.URL, "/")

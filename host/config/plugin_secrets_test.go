@@ -19,6 +19,7 @@ func TestPluginSecretReferences(t *testing.T) {
 		return path
 	}
 	write("windows", "\ufeff s3cret\r\n")
+	write("latin1", "caf\xe9")
 	write("utf16", "\xff\xfes\x00")
 	write("empty", "\n")
 	t.Setenv("TEST_PLUGIN_KEY", "s3cret")
@@ -26,7 +27,8 @@ func TestPluginSecretReferences(t *testing.T) {
 		"env: {KEY: {file: windows}}":          "[ s3cret]",
 		"env: {KEY: {env: TEST_PLUGIN_KEY}}":   "[s3cret]",
 		"env: {KEY: {env: TEST_PLUGIN_UNSET}}": "is not set",
-		"env: {KEY: {file: utf16}}":            "is not UTF-8",
+		"env: {KEY: {file: latin1}}":           "is not UTF-8",
+		"env: {KEY: {file: utf16}}":            "[s]",
 		"env: {KEY: {file: empty}}":            "is empty",
 		"env: {KEY: {file: a, env: B}}":        "{file: PATH} or {env: NAME}",
 		"env: {KEY: {path: a}}":                "plugins.analysis.mine.env.KEY",

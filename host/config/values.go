@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store/redis"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 func loopback(listen string) bool {
@@ -17,13 +18,13 @@ func loopback(listen string) bool {
 		return false
 	}
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
 
 // setStore parses the URL and leaves what the settings below store.redis have set.
 func setStore(c *Config, v string) error {
-	if v == "embedded" {
-		c.Store = v
+	if units.Keyword(v) == "embedded" {
+		c.Store = "embedded"
 		return nil
 	}
 	if !strings.Contains(v, "://") {
@@ -56,32 +57,25 @@ func number(at func(*Config) *int, most int) func(*Config, string) error {
 	}
 }
 
-// size reads a number of MiB or GiB, at least 64 MiB; empty is 0.
+// size reads a size of at least 64 MiB; empty is 0.
 func size(v string) (int64, error) {
 	if v == "" {
 		return 0, nil
 	}
-	digits, shift := strings.TrimSuffix(v, "MiB"), 20
-	if digits == v {
-		digits, shift = strings.TrimSuffix(v, "GiB"), 30
-	}
-	n, err := strconv.ParseInt(digits, 10, 32)
-	if err != nil || digits == v || n<<shift < 64<<20 || n > 1<<20 {
+	n, err := units.Size(v)
+	if err != nil || n < 64<<20 || n > 1<<50 {
 		return 0, fmt.Errorf("must be at least 64MiB, with a unit (MiB, GiB), got %q", short(v))
 	}
-	return n << shift, nil
+	return n, nil
 }
 
 func boolean(at func(*Config) *bool) func(*Config, string) error {
 	return func(c *Config, v string) error {
-		switch v {
-		case "true", "1":
-			*at(c) = true
-		case "false", "0":
-			*at(c) = false
-		default:
-			return fmt.Errorf("must be true or false, got %q", short(v))
+		b, err := units.Bool(v)
+		if err != nil {
+			return fmt.Errorf("%w, got %q", err, short(v))
 		}
+		*at(c) = b
 		return nil
 	}
 }
@@ -102,9 +96,9 @@ func address(at func(*Config) *string) func(*Config, string) error {
 
 func duration(at func(*Config) *time.Duration, least, most time.Duration) func(*Config, string) error {
 	return func(c *Config, v string) error {
-		d, err := time.ParseDuration(v)
+		d, err := units.Duration(v)
 		if err != nil || d < least || d > most {
-			return fmt.Errorf("must be between %[2]s and %[3]s, with a unit (ms, s, m, h), got %[1]q", short(v), least, most)
+			return fmt.Errorf("must be between %[2]s and %[3]s, with a unit (ms, s, m, h, d), got %[1]q", short(v), least, most)
 		}
 		*at(c) = d
 		return nil

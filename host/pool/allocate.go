@@ -24,14 +24,20 @@ func (p *Pool) Allocate(ctx context.Context) error {
 	if err := p.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		c, err = p.readCensus(tx)
 		return err
-	}); err != nil || c == nil {
+	}); err != nil {
 		return err
+	}
+	if c == nil {
+		p.starved.update(nil, nil)
+		return nil
 	}
 	// Read second, so that a proxy whose drain has just ended is not counted as owned.
 	proxies, err := p.inventory.read(ctx)
 	if err != nil {
 		return err
 	}
+	p.shared.update(c, proxies)
+	p.starved.update(c, proxies)
 	upstreams := c.upstreams(proxies)
 	assign, drain := ownership.Decide(c.workers, upstreams, decideMost)
 	for some := range slices.Chunk(assign, batch) {
@@ -166,12 +172,13 @@ func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, w
 	for _, proxy := range proxies {
 		switch {
 		case ownership.Free(proxy):
-			if u.Enabled && c.now < proxy.UsableMs {
+			if u.Enabled && !u.Shared && c.now < proxy.UsableMs {
 				out.Free = append(out.Free, proxy.Id)
 			}
 		case proxy.Owner == "":
 		case c.draining[proxy.Id]:
 			out.Draining++
+		case u.Shared && (workers[proxy.Owner] == nil || !workers[proxy.Owner].Leaving): // not rebalanced
 		default:
 			out.Owned[proxy.Owner] = append(out.Owned[proxy.Owner], proxy.Id)
 		}
@@ -179,8 +186,8 @@ func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, w
 			w.Slots = max(w.Slots-1, 0)
 		}
 	}
-	if u.Enabled && len(c.wants) > 0 {
-		keepWanted(&out, proxies, c.draining, workers, c.wants)
+	if u.Enabled && !u.Shared && len(c.wants) > 0 {
+		keepWanted(&out, u.Labels, proxies, c.draining, workers, c.wants)
 	}
 	if !u.Enabled { // nothing of it moves, but for workers that leave
 		out.Keep = 0

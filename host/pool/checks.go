@@ -150,7 +150,11 @@ func (p *Pool) Scope(tx store.ReadTx, scope string) (check.Scope, error) {
 
 // checked reports whether a proxy of this state is checked.
 func checked(s controlplanev1.ProxyStatus_State) bool {
-	return s != ownership.Extracted && s != ownership.Expired
+	return s != ownership.Extracted && s != ownership.Expired && s != ownership.Disabled
+}
+
+func address(s *statev1.ProxyState) string {
+	return net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port)))
 }
 
 // Targets lists the checks of a scope.
@@ -172,7 +176,7 @@ func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err e
 		if !checked(s.State) {
 			continue
 		}
-		t := check.Target{ID: s.Id, Proxy: s.Id, Address: net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port)))}
+		t := check.Target{ID: s.Id, Proxy: s.Id, Address: address(s)}
 		switch level {
 		case basicScope:
 			all = append(all, t)
@@ -276,9 +280,10 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 	effect.Bad = health.Bad(after, seen)
 	if after.State != before.State {
 		effect.Sooner = siblings(have, u, proxy.Id, after.State)
-		if after.State == ownership.Available {
-			effect.Well = vital(u.Name, proxy.Id)
-		}
+	}
+	// A trial request may have restored it since the last check.
+	if after.State == ownership.Available && (before.State != after.State || before.Health.EjectedUntilMs != 0) {
+		effect.Well = vital(u.Name, proxy.Id)
 	}
 	return effect, p.found(tx, have, proxy, after, o.EgressIP, o.AtMs)
 }
@@ -312,88 +317,6 @@ func siblings(have *published, u *poolconfig.Upstream, id string, state controlp
 // vital are the checks of a proxy that its state comes from.
 func vital(upstream, id string) []string {
 	return []string{scopeOf(upstream, basicScope) + "/" + id, scopeOf(upstream, egressScope) + "/" + id}
-}
-
-// doubtAfter is how many of a proxy's uses in one batch have to fail, and none succeed,
-// for it to be suspect.
-const doubtAfter = 3
-
-// hear takes the outcomes of a worker as hints: a proxy that could not be used is
-// checked soon, and suspect when that was so every time. A worker that could use no
-// proxy at all says more about itself.
-func (p *Pool) hear(tx store.Tx, worker string, outcomes []*controlplanev1.Outcome) error {
-	if p.o.Checks == nil {
-		return nil
-	}
-	bad, good := map[string]int{}, map[string]bool{}
-	for _, o := range outcomes {
-		switch {
-		case o.Success || o.Stage == controlplanev1.Outcome_STAGE_TUNNEL || o.Stage == controlplanev1.Outcome_STAGE_RESPONSE_HEADERS:
-			good[o.ProxyId] = good[o.ProxyId] || o.Success
-		case o.ErrorClass != controlplanev1.ErrorClass_ERROR_CLASS_CANCELED && o.ErrorClass != controlplanev1.ErrorClass_ERROR_CLASS_POLICY:
-			bad[o.ProxyId]++
-		}
-	}
-	anyGood := false
-	for _, g := range good {
-		anyGood = anyGood || g
-	}
-	entries := make([]store.Entry, 0, len(bad))
-	for id := range bad {
-		if id != "" && len(id) < store.MaxKeyLen/2 {
-			entries = append(entries, store.Entry{Member: id})
-		}
-	}
-	slices.SortFunc(entries, func(a, b store.Entry) int { return cmp.Compare(a.Member, b.Member) })
-	have, err := p.lookUp(tx)
-	if err != nil || have == nil || len(entries) == 0 {
-		return err
-	}
-	proxies, err := loadProxies(tx, entries)
-	if err != nil {
-		return err
-	}
-	soon := map[string][]string{}
-	for _, proxy := range proxies {
-		if proxy.Owner != worker {
-			continue
-		}
-		soon[proxy.Upstream] = append(soon[proxy.Upstream], proxy.Id)
-		if !anyGood || good[proxy.Id] || bad[proxy.Id] < doubtAfter || proxy.State != ownership.Available {
-			continue
-		}
-		if err := p.doubt(tx, have, proxy); err != nil {
-			return err
-		}
-	}
-	for upstream, ids := range soon {
-		if err := p.o.Checks.Hurry(tx, CheckPlane, scopeOf(upstream, basicScope), ids); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// doubt makes an available proxy suspect, unless the brake of its upstream is on.
-func (p *Pool) doubt(tx store.Tx, have *published, proxy *statev1.ProxyState) error {
-	u, ok := have.config.Upstream(proxy.Upstream)
-	if !ok || !have.checks(u, basicScope) {
-		return nil // nothing would bring it back
-	}
-	braked, err := p.o.Checks.Braked(tx, CheckPlane, scopeOf(proxy.Upstream, basicScope))
-	if err != nil || braked {
-		return err
-	}
-	before := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
-	if err := loadSoft(tx, healthKey(proxy.Id), before.Health); err != nil {
-		return err
-	}
-	after := health.Doubt(before)
-	after.Health.LastError = "a worker reported connection failures"
-	if err := store.Save(tx, healthKey(proxy.Id), after.Health); err != nil {
-		return err
-	}
-	return p.found(tx, have, proxy, after, "", tx.Now().UnixMilli())
 }
 
 // braked reports whether a brake of an upstream is on.

@@ -21,7 +21,7 @@ import (
 )
 
 // errUnpublished is answered while there is no configuration: later there may be one.
-var errUnpublished = refusal.New(refusal.Unavailable, "no pool configuration is published yet; run dona pool config publish")
+var errUnpublished = refusal.New(refusal.Unavailable, "no pool configuration is published yet; run dona pool config publish, or dona pool serve for a single list")
 
 // inForce is the configuration in force; errUnpublished when there is none. A document
 // is parsed once, also when an operator switches something of it: that of a long one
@@ -67,6 +67,12 @@ func (p *Pool) lookUp(tx store.ReadTx) (*published, error) {
 		}
 	}
 	next.config, next.times = switched(next.written, state), timesOf(next.written)
+	next.shared = map[string]bool{}
+	for _, u := range next.config.Upstreams {
+		if u.Shared {
+			next.shared[u.Name] = true
+		}
+	}
 	p.published.Store(next)
 	return next, nil
 }
@@ -134,6 +140,10 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 	if err := p.judge(ctx, next); err != nil {
 		return nil, err
 	}
+	var unreadable []string
+	if p.o.Sources != nil {
+		unreadable = p.o.Sources.Preflight(ctx, next)
+	}
 	resp := &controlplanev1.PublishConfigResponse{}
 	run := func(tx store.ReadTx, write func(*statev1.PoolConfig) error) error {
 		state := new(statev1.PoolConfig)
@@ -152,7 +162,12 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 		}
 		state.Revision++
 		state.Yaml, state.PublishedMs = req.Yaml, tx.Now().UnixMilli()
-		resp.Warnings = append(next.Warnings(), keepSwitches(state, next)...)
+		resp.Warnings = slices.Concat(next.Warnings(), keepSwitches(state, next), unreadable)
+		for _, u := range next.Upstreams {
+			if before != nil && before.shared[u.Name] && !u.Shared {
+				resp.Warnings = append(resp.Warnings, fmt.Sprintf("upstream %s is no longer shared, but its proxies are not exclusive until every worker has applied this revision and closed its connections to them", u.Name))
+			}
+		}
 		resp.Revision = state.Revision
 		return write(state)
 	}

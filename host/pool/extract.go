@@ -47,6 +47,11 @@ func (p *Pool) extract(ctx context.Context, actor string, req *controlplanev1.Ex
 	}
 	digest := sha256.Sum256(text)
 	x := &extraction{Pool: p, actor: actor, req: req, key: key[:], digest: digest[:], id: drawn()}
+	if len(req.Labels) > 0 {
+		if x.stock, err = p.inventory.read(ctx); err != nil {
+			return nil, err
+		}
+	}
 	err = p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		if err := x.run(tx); err != nil {
 			return err
@@ -69,6 +74,7 @@ type extraction struct {
 	actor, id   string
 	req         *controlplanev1.ExtractRequest
 	key, digest []byte
+	stock       stock // set if the request has labels
 
 	answer   *statev1.Extraction
 	replayed bool
@@ -214,21 +220,23 @@ func (x *extraction) sources(have *published) ([]*poolconfig.Upstream, error) {
 	if len(out) == 0 {
 		return nil, refusal.New(refusal.Precondition, "all eligible upstreams are disabled")
 	}
+	if out = slices.DeleteFunc(out, func(u *poolconfig.Upstream) bool { return u.Shared }); len(out) == 0 {
+		return nil, refusal.New(refusal.Precondition, "proxies of shared upstreams cannot be extracted")
+	}
 	return out, nil
 }
 
 // search extracts what one upstream has of what is still to be found.
 func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, out *statev1.Extraction) error {
-	for k, v := range x.req.Labels {
-		if u.Labels[k] != v {
-			return nil
-		}
+	matches := func(s *statev1.ProxyState) bool { return hasLabels(u.Labels, s.Labels, x.req.Labels) }
+	if !hasLabels(u.Labels, nil, x.req.Labels) && !slices.ContainsFunc(x.stock[u.Name], matches) {
+		return nil
 	}
 	x.searched = append(x.searched, u.Name)
 	until := now.Add(x.req.MinRemaining.AsDuration()).UnixMilli() + 1
 	// What lasts longest is left: the score is when it ends.
 	for from, seen := uint64(until), 0; len(out.Proxies) < int(x.req.Count); {
-		most := 2*(int(x.req.Count)-len(out.Proxies)) + seen
+		most := 2 * (int(x.req.Count) - len(out.Proxies) + seen) // doubles, because few may match
 		entries, err := tx.Scan(freeIndex(u.Name), from, store.MaxScore, most)
 		if err != nil {
 			return err
@@ -241,6 +249,9 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 			return err
 		}
 		for _, s := range proxies {
+			if !matches(s) {
+				continue
+			}
 			if err := x.give(tx, u, s, until, out); err != nil {
 				return err
 			}

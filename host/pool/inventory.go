@@ -19,8 +19,10 @@ const inventoryBatch = 1_000
 // pool runs it rereads only changed records. It can lag behind other hosts, so every
 // transaction validates the records that it changes.
 type inventory struct {
-	store store.Store
-	lock  chan struct{} // guards the fields below; waiting for it can be cancelled
+	store        store.Store
+	stateChanged func(old, next *statev1.ProxyState) // may be nil
+
+	lock chan struct{} // guards the fields below; waiting for it can be cancelled
 
 	changes   *store.Changes  // nil unless the pool runs
 	pending   map[string]bool // IDs to read
@@ -145,6 +147,9 @@ func (v *inventory) apply(updates map[string]mirrored) {
 		if old := v.byID[id].state; old != nil {
 			replaced[old], affected[old.Upstream] = true, true
 			delete(v.byID, id)
+			if next.state != nil && next.state.State != old.State && v.stateChanged != nil {
+				v.stateChanged(old, next.state)
+			}
 		}
 		if s := next.state; s != nil {
 			added[s.Upstream], affected[s.Upstream] = append(added[s.Upstream], s), true

@@ -33,6 +33,26 @@ type Listed struct {
 	Host      string
 	Port      uint16
 	SecretRef string // empty = it takes no credentials
+
+	FromSource bool               // false = imported, and so never pruned
+	Expires    time.Time          // caps its lifetime; zero = no cap
+	Labels     *map[string]string // a pointer keeps Listed comparable; may be nil
+}
+
+// annotate applies the list's metadata to a proxy whose lifetime was just set.
+func (l Listed) annotate(s *statev1.ProxyState, now time.Time, ttl, margin time.Duration) {
+	if l.FromSource {
+		s.ListedMs, s.Labels = now.UnixMilli(), nil
+	} else {
+		s.ImportedUntilMs = max(s.ImportedUntilMs, now.Add(ttl).UnixMilli())
+	}
+	if l.Labels != nil && len(*l.Labels) > 0 {
+		s.Labels = *l.Labels
+	}
+	if !l.Expires.IsZero() {
+		s.ExpiresMs = min(s.ExpiresMs, max(l.Expires.UnixMilli(), now.UnixMilli()))
+		s.UsableMs = min(s.UsableMs, s.ExpiresMs-margin.Milliseconds())
+	}
 }
 
 // ProxyID names a proxy of an upstream: the same one of every list and on every host.
@@ -90,7 +110,7 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 	}
 	listed := make([]Listed, len(entries))
 	for i, e := range entries {
-		listed[i] = Listed{Protocol: e.Protocol, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef}
+		listed[i] = Listed{Protocol: e.Protocol, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef, Expires: e.Expires, Labels: new(e.Labels())}
 	}
 	resp := &controlplanev1.ImportProxiesResponse{}
 	for _, r := range rejected {
@@ -247,10 +267,12 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		}
 		if proxy == nil {
 			added++
-			if err := saveProxy(tx, nil, &statev1.ProxyState{
+			proxy = &statev1.ProxyState{
 				Id: id, Upstream: upstream, Protocol: l.Protocol, Host: l.Host, Port: uint32(l.Port), SecretRef: l.SecretRef,
 				ExpiresMs: expires.UnixMilli(), UsableMs: usable.UnixMilli(), State: ownership.New,
-			}); err != nil {
+			}
+			l.annotate(proxy, now, ttl, have.times.SafetyMargin)
+			if err := saveProxy(tx, nil, proxy); err != nil {
 				return 0, 0, err
 			}
 			continue
@@ -258,10 +280,14 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		if proxy.State == ownership.Extracted {
 			continue // it is somebody else's until it ends
 		}
+		if proxy.State == ownership.Expired && !l.Expires.IsZero() && l.Expires.Sub(now) <= have.times.SafetyMargin {
+			continue
+		}
 		refreshed++
 		old := clone(proxy)
 		owes := ownership.Refresh(proxy, expires.UnixMilli(), usable.UnixMilli())
 		proxy.SecretRef = l.SecretRef
+		l.annotate(proxy, now, ttl, have.times.SafetyMargin)
 		if err := saveProxy(tx, old, proxy); err != nil {
 			return 0, 0, err
 		}

@@ -42,7 +42,7 @@ type metrics struct {
 	bytes       *prometheus.HistogramVec
 	counted     atomic.Pointer[counts]
 
-	workers, proxies, drains, age *prometheus.Desc
+	workers, proxies, drains, age, entries *prometheus.Desc
 }
 
 // counts are what the store held at one moment.
@@ -65,6 +65,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"form"}),
 		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state.", []string{"state"}, nil),
 		proxies: prometheus.NewDesc("dona_pool_proxies", "Proxies of the configured upstreams, by state.", []string{"upstream", "state"}, nil),
+		entries: prometheus.NewDesc("dona_pool_source_entries", "Entries in the last good list that this host read, by result.", []string{"upstream", "result"}, nil),
 		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress, by stage.", []string{"stage"}, nil),
 		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest current snapshot acknowledged by a live worker.", nil, nil),
 	}
@@ -120,7 +121,7 @@ func (m *metrics) sent(u *controlplanev1.SnapshotUpdate) {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age} {
+	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age, m.entries} {
 		to <- d
 	}
 }
@@ -141,6 +142,8 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 		gauge(m.drains, float64(c.drains[stage]), strings.ToLower(strings.TrimPrefix(stage.String(), "STATE_")))
 	}
 	for _, u := range c.proxies {
+		gauge(m.entries, float64(u.Source.GetAccepted()), u.Upstream, "accepted")
+		gauge(m.entries, float64(u.Source.GetRejected()), u.Upstream, "rejected")
 		for n := range controlplanev1.ProxyStatus_State_name {
 			if state := controlplanev1.ProxyStatus_State(n); state != controlplanev1.ProxyStatus_STATE_UNSPECIFIED {
 				name := strings.TrimPrefix(state.String(), "STATE_")

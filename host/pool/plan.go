@@ -102,9 +102,9 @@ func (s *planSource) Read(ctx context.Context, routing string, _ bool) (in plann
 			continue
 		}
 		for _, proxy := range proxies[u.Name] {
-			if (proxy.State == ownership.Available || proxy.State == ownership.Suspect) && now < proxy.UsableMs {
+			if usable(proxy, now) {
 				in.Candidates = append(in.Candidates, &pluginv1.Candidate{
-					Id: proxy.Id, Group: u.Name, Labels: u.Labels, Priority: ref.Priority,
+					Id: proxy.Id, Group: u.Name, Labels: mergeLabels(u.Labels, proxy.Labels), Priority: ref.Priority,
 					Weight: max(u.CapacityPerProxy, 1), Capacity: u.CapacityPerProxy, Active: active[proxy.Id],
 				})
 			}

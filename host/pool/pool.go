@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/hashicorp/go-hclog"
@@ -40,6 +41,14 @@ type Secrets interface {
 	// Credential is the material of a reference in a version; ok is false where this
 	// host does not have that one.
 	Credential(ref string, version uint32) (c secret.Credential, ok bool)
+}
+
+// Sources reports on the lists and secrets that this host reads.
+type Sources interface {
+	// Statuses describes the source of each enabled upstream, by name.
+	Statuses() map[string]*controlplanev1.SourceStatus
+	// Preflight returns warnings about a configuration that is about to be published.
+	Preflight(ctx context.Context, c *poolconfig.Config) []string
 }
 
 // A Compiler has a strategy plugin turn candidates into a plan that was checked.
@@ -68,6 +77,7 @@ type Options struct {
 	Coalesce        time.Duration
 	Logger          hclog.Logger
 	Registerer      prometheus.Registerer // nil = no metrics
+	Sources         Sources               // may be nil
 }
 
 // Defaults and fixed figures.
@@ -95,6 +105,8 @@ type Pool struct {
 	reading   sync.Mutex                // held by who reads what is published
 	offered   *published                // under reading: was parsed to be published here last
 	poke      chan struct{}             // share out now
+	shared    sharedSet
+	starved   starvation
 
 	mu     sync.Mutex
 	silent map[string]silence // workers that are not heard of; the sweep's
@@ -114,7 +126,9 @@ func New(o Options) *Pool {
 	o.CheckInterval = cmp.Or(o.CheckInterval, checkInterval)
 	o.MaxCounters = cmp.Or(o.MaxCounters, limits.RuntimeCounters)
 	o.Coalesce = cmp.Or(o.Coalesce, coalesce)
-	return &Pool{o: o, inventory: newInventory(o.Store), actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
+	p := &Pool{o: o, inventory: newInventory(o.Store), actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
+	p.inventory.stateChanged = p.logStateChange
+	return p
 }
 
 // wake has proxies shared out at once.
@@ -183,6 +197,7 @@ type published struct {
 	written  *poolconfig.Config // the document, as it was published
 	config   *poolconfig.Config
 	times    ownership.Times
+	shared   map[string]bool // names of the shared upstreams
 }
 
 // timesOf are the figures of a configuration.

@@ -29,7 +29,7 @@ func message(s *statev1.ProxyState, u *poolconfig.Upstream, credentialVersion ui
 		AssignmentEpoch: s.AssignmentEpoch, Health: ownership.Health(s.State), DeniedRoutings: s.DeniedRoutings, Capacity: 1,
 	}
 	if u != nil {
-		m.Capacity, m.Labels = u.CapacityPerProxy, u.Labels
+		m.Capacity, m.Labels = u.CapacityPerProxy, mergeLabels(u.Labels, s.Labels)
 	}
 	return m
 }
@@ -49,6 +49,9 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 	if size == 0 {
 		size = 100
 	}
+	if req.State != "" || req.Query != "" {
+		return p.search(ctx, req, state, at, size)
+	}
 	resp := &controlplanev1.ListProxiesResponse{}
 	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
 		resp.Proxies, resp.NextPageToken = nil, ""
@@ -61,7 +64,7 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 			return err
 		}
 		var page []*statev1.ProxyState
-		if page, resp.NextPageToken, err = pageOf(tx, names, req.Upstream, state, at, size); err != nil {
+		if page, resp.NextPageToken, err = pageOf(tx, names, req.Upstream, at, size); err != nil {
 			return err
 		}
 		resp.Proxies, err = p.statuses(tx, have, page)
@@ -69,9 +72,9 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 	})
 }
 
-// pageOf reads up to size proxies in a state, or in any, that come after a place; next
+// pageOf reads up to size proxies that come after a place; next
 // is empty when there are none behind them.
-func pageOf(tx store.ReadTx, names []string, upstream string, state controlplanev1.ProxyStatus_State, at pagePlace, size int) (page []*statev1.ProxyState, next string, err error) {
+func pageOf(tx store.ReadTx, names []string, upstream string, at pagePlace, size int) (page []*statev1.ProxyState, next string, err error) {
 	for _, name := range names {
 		if upstream != "" && name != upstream || name < at.upstream {
 			continue
@@ -91,9 +94,6 @@ func pageOf(tx store.ReadTx, names []string, upstream string, state controlplane
 			return nil, "", err
 		}
 		for _, s := range proxies {
-			if state != controlplanev1.ProxyStatus_STATE_UNSPECIFIED && s.State != state {
-				continue
-			}
 			if len(page) == size {
 				return page, next, nil
 			}
@@ -120,7 +120,7 @@ func checkList(req *controlplanev1.ListProxiesRequest) (state controlplanev1.Pro
 	}
 	n, ok := controlplanev1.ProxyStatus_State_value["STATE_"+strings.ToUpper(req.State)]
 	if !ok || n == 0 {
-		return 0, refusal.Field("state", "must be NEW, AVAILABLE, SUSPECT, UNHEALTHY, EXTRACTED or EXPIRED, got %s", limits.Quote(req.State))
+		return 0, refusal.Field("state", "must be NEW, AVAILABLE, SUSPECT, UNHEALTHY, DISABLED, EXTRACTED or EXPIRED, got %s", limits.Quote(req.State))
 	}
 	return controlplanev1.ProxyStatus_State(n), nil
 }
@@ -188,10 +188,23 @@ func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.Pro
 	if err != nil {
 		return nil, err
 	}
+	var everyone []*crew // loaded for shared proxies
 	for _, s := range proxies {
 		status, err := status(tx, have, s, crews[usedBy(s)])
 		if err != nil {
 			return nil, err
+		}
+		if have != nil && have.shared[s.Upstream] {
+			if everyone == nil {
+				if everyone, err = loadCrews(tx); err != nil {
+					return nil, err
+				}
+			}
+			status.Active, status.Reserved = 0, 0
+			for _, c := range everyone {
+				status.Active += c.counter(s.Id).Active
+				status.Reserved += c.counter(s.Id).Reserved
+			}
 		}
 		all = append(all, status)
 	}
@@ -216,7 +229,9 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 	if h.CheckedMs > 0 {
 		out.LastCheckedAt = timestamppb.New(time.UnixMilli(h.CheckedMs))
 	}
-	out.LastError = h.LastError
+	if s.State != ownership.Expired || s.LastError == "" { // otherwise, why it was removed
+		out.LastError = h.LastError
+	}
 	if c != nil {
 		counter := c.counter(s.Id)
 		out.Active, out.Reserved = counter.Active, counter.Reserved
@@ -266,6 +281,10 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 	if err != nil {
 		return resp, err
 	}
+	var sources map[string]*controlplanev1.SourceStatus
+	if p.o.Sources != nil {
+		sources = p.o.Sources.Statuses()
+	}
 	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
 		resp.Upstreams = nil
 		have, err := p.lookUp(tx)
@@ -288,11 +307,12 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 		}
 		now := tx.Now().UnixMilli()
 		for i, name := range names {
-			out := &controlplanev1.UpstreamAvailability{Upstream: name, ByState: map[string]uint32{}, Brake: brakes[i]}
+			out := &controlplanev1.UpstreamAvailability{Upstream: name, ByState: map[string]uint32{}, Brake: brakes[i], Source: sources[name]}
+			out.Shared = have != nil && have.shared[name]
 			byState := map[controlplanev1.ProxyStatus_State]uint32{}
 			for _, s := range proxies[name] {
 				byState[s.State]++
-				if ownership.Free(s) && now < s.UsableMs {
+				if ownership.Free(s) && now < s.UsableMs && !out.Shared {
 					out.UnownedAvailable++
 				}
 			}

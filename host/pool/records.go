@@ -236,6 +236,8 @@ func places(p *statev1.ProxyState) map[string]uint64 {
 // dueAt is when something of a proxy is over.
 func dueAt(p *statev1.ProxyState) int64 {
 	switch p.State {
+	case ownership.Disabled:
+		return store.MaxScore // if it expired, its source would add it back enabled
 	case ownership.Extracted:
 		return p.ExpiresMs
 	case ownership.Expired:
@@ -262,7 +264,7 @@ func saveProxy(tx store.Tx, old, p *statev1.ProxyState) error {
 			return err
 		}
 	}
-	if old != nil && old.State == ownership.Expired && p.State == ownership.New { // it begins anew
+	if old != nil && !checked(old.State) && p.State == ownership.New { // it begins anew
 		if err := tx.Delete(healthKey(p.Id)); err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"maps"
 	"slices"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -27,7 +28,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 	now := tx.Now()
 	next := &statev1.Want{
 		Count: uint32(x.short), UntilMs: now.Add(shortfallFor).UnixMilli(),
-		Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
+		Labels: x.req.Labels, Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
 	}
 	wants := slices.DeleteFunc(have.Wants, func(o *statev1.Want) bool {
 		same := x.matches(o)
@@ -42,7 +43,8 @@ func (x *extraction) takeMore(tx store.Tx) error {
 
 // matches reports whether a reservation is for the same kind of proxy.
 func (x *extraction) matches(w *statev1.Want) bool {
-	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() && slices.Equal(w.Upstreams, x.searched)
+	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() &&
+		slices.Equal(w.Upstreams, x.searched) && maps.Equal(w.Labels, x.req.Labels)
 }
 
 // releaseReservation subtracts the extracted proxies from the reservation of an
@@ -96,7 +98,7 @@ func (w *want) fits(p *statev1.ProxyState) bool {
 
 // keepWanted keeps free proxies of an upstream for wants, those that last longest, and
 // counts those that come free for them.
-func keepWanted(u *ownership.Upstream, proxies []*statev1.ProxyState, draining map[string]bool, workers map[string]*ownership.Worker, wants []*want) {
+func keepWanted(u *ownership.Upstream, labels map[string]string, proxies []*statev1.ProxyState, draining map[string]bool, workers map[string]*ownership.Worker, wants []*want) {
 	free := map[string]bool{}
 	for _, id := range u.Free {
 		free[id] = true
@@ -104,7 +106,7 @@ func keepWanted(u *ownership.Upstream, proxies []*statev1.ProxyState, draining m
 	kept := map[string]bool{}
 	for _, p := range slices.Backward(proxies) {
 		for _, w := range wants {
-			if !slices.Contains(w.Upstreams, u.Name) || !w.fits(p) {
+			if !slices.Contains(w.Upstreams, u.Name) || !w.fits(p) || !hasLabels(labels, p.Labels, w.Labels) {
 				continue
 			}
 			owner := workers[p.Owner]

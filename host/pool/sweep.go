@@ -61,8 +61,7 @@ func (p *Pool) expireDue(tx store.Tx, due []store.Entry) error {
 	if err != nil {
 		return err
 	}
-	epoch := uint64(0)
-	touched, undrained := map[string]*crew{}, map[string]*crew{}
+	var expiring []*statev1.ProxyState
 	for _, e := range due {
 		proxy := there[e.Member]
 		if proxy == nil { // the index is a hint
@@ -84,7 +83,6 @@ func (p *Pool) expireDue(tx store.Tx, due []store.Entry) error {
 			continue
 		}
 		c := crews[usedBy(proxy)]
-		old := clone(proxy)
 		if proxy.State == ownership.Expired { // somebody holds it
 			if c.known && !ownership.Unused(c.sent, c.runtime, proxy.Id, proxy.HeldEpoch) {
 				if err := tx.IndexPut(dueIndex, proxy.Id, uint64(now+keepExpired.Milliseconds())); err != nil {
@@ -92,38 +90,14 @@ func (p *Pool) expireDue(tx store.Tx, due []store.Entry) error {
 				}
 				continue
 			}
-			if err := deleteProxy(tx, old); err != nil {
+			if err := deleteProxy(tx, proxy); err != nil {
 				return err
 			}
 			continue
 		}
-		if proxy.Owner != "" && epoch == 0 {
-			if epoch, err = nextEpoch(tx); err != nil {
-				return err
-			}
-		}
-		ownership.Expire(proxy, epoch, now)
-		if err := saveProxy(tx, old, proxy); err != nil {
-			return err
-		}
-		if c != nil {
-			touched[c.id] = c
-			if ownership.Drop(c.drains, proxy.Id) {
-				undrained[c.id] = c
-			}
-		}
+		expiring = append(expiring, proxy)
 	}
-	for _, c := range undrained { // once: a worker's drains are one record, which may be long
-		if err := c.saveDrains(tx); err != nil {
-			return err
-		}
-	}
-	for id := range touched {
-		if err := touch(tx, id); err != nil {
-			return err
-		}
-	}
-	return nil
+	return expireProxies(tx, expiring, "")
 }
 
 // bury ends what workers own that have been silent for so long that they must have

@@ -71,15 +71,33 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 	proxies = slices.DeleteFunc(proxies, func(s *statev1.ProxyState) bool {
 		return !ownership.Visible(s, c.id, draining[s.Id], now.UnixMilli())
 	})
-	if err := p.fill(tx, v, have, proxies); err != nil {
+	shared, err := loadShared(tx, have, c.id, p.o.MaxCounters)
+	if err != nil {
 		return nil, err
 	}
+	if err := p.fill(tx, v, have, append(proxies, shared...)); err != nil {
+		return nil, err
+	}
+	p.shared.divide(have, c.id, v.snapshot.Proxies)
 	if v.snapshot.Routings, err = p.routings(tx, have, v.snapshot.Proxies); err != nil {
 		return nil, err
 	}
 	sum := digest.OfSnapshot(v.snapshot)
 	v.snapshot.Checksum = sum[:]
 	return v, nil
+}
+
+// omitBans makes a snapshot verifiable by a worker that predates ban statuses.
+func omitBans(s *controlplanev1.WorkerSnapshot) {
+	changed := false
+	for _, r := range s.Routings {
+		changed = changed || len(r.BanStatuses) > 0
+		r.BanStatuses, r.BanDuration = nil, nil
+	}
+	if changed {
+		sum := digest.OfSnapshot(s)
+		s.Checksum = sum[:]
+	}
 }
 
 // fill adds proxies and their credentials to a view. Proxies whose credentials this

@@ -32,9 +32,13 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 	var last *controlplanev1.WorkerSnapshot
 	var refresh time.Time
 	for {
+		shared := p.shared.next()
 		v, err := p.build(ctx, req.WorkerId, req.SessionId, stream)
 		if err != nil {
 			return err
+		}
+		if !req.AcceptBans {
+			omitBans(v.snapshot)
 		}
 		if last == nil || v.pending || !bytes.Equal(last.Checksum, v.snapshot.Checksum) || !time.Now().Before(refresh) {
 			refresh = time.Now().Add(refreshAfter(v.validity))
@@ -52,7 +56,7 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 		if v.lacking { // no notice comes when this host gets them
 			most = min(most, lackingAgain)
 		}
-		if ended, err := p.rest(ctx, most, mine, config, plans, credentials); ended {
+		if ended, err := p.rest(ctx, most, shared, mine, config, plans, credentials); ended {
 			return err
 		}
 	}
@@ -69,7 +73,7 @@ func refreshAfter(validity time.Duration) time.Duration {
 
 // rest waits for a change, or for a time; what changes right after it is waited for,
 // too. ended says that there will be none.
-func (p *Pool) rest(ctx context.Context, most time.Duration, notices ...<-chan struct{}) (ended bool, err error) {
+func (p *Pool) rest(ctx context.Context, most time.Duration, shared <-chan struct{}, notices ...<-chan struct{}) (ended bool, err error) {
 	timer := time.NewTimer(max(most, time.Millisecond))
 	defer timer.Stop()
 	open := true
@@ -78,6 +82,7 @@ func (p *Pool) rest(ctx context.Context, most time.Duration, notices ...<-chan s
 		return true, ctx.Err()
 	case <-timer.C:
 		return false, nil
+	case <-shared:
 	case _, open = <-notices[0]:
 	case _, open = <-notices[1]:
 	case _, open = <-notices[2]:

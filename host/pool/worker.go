@@ -354,7 +354,8 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 		if _, err := tx.GetMany(append(crewKeys(b.WorkerId), outcomesKey(b.WorkerId))...); err != nil {
 			return err
 		}
-		if _, _, err := p.current(tx, b.WorkerId, b.SessionId); err != nil {
+		_, config, err := p.current(tx, b.WorkerId, b.SessionId)
+		if err != nil {
 			return err
 		}
 		have := new(statev1.WorkerOutcomes)
@@ -368,7 +369,7 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 		if err := store.Save(tx, outcomesKey(b.WorkerId), have); err != nil {
 			return err
 		}
-		return p.hear(tx, b.WorkerId, b.Outcomes)
+		return p.applyOutcomes(tx, config, b.WorkerId, b.Outcomes)
 	})
 	p.metrics.reported(err)
 	return b.Sequence, err

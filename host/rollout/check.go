@@ -181,7 +181,7 @@ func (c Check) with(verdict Verdict, format string, args ...any) Check {
 
 // proto is the check as the record and status carry it.
 func (c Check) proto() *donav1.AnalysisResult {
-	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider}
+	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider, Bound: c.Bound, HasValue: c.HasValue}
 	if !c.Began.IsZero() {
 		r.CheckedUnix, r.HostId = c.Result.Wall.Unix(), c.Result.host
 		if len(c.Result.Took.Evidence) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -54,6 +55,8 @@ type Options struct {
 	// what follows a rollout ends with it. An error stops the end: it must be one
 	// of the store's, never an opinion.
 	Ended func(tx store.Tx, service string, end End) error
+	// Changed is called likewise for every transition after the start.
+	Changed func(tx store.Tx, t Transition) error
 }
 
 // End is how a rollout ended.
@@ -72,7 +75,8 @@ type Controller struct {
 	metrics *metrics
 	fleet   fleetReader // nil if Options.Service is not one
 
-	wake chan struct{} // one slot: look again now
+	wake chan struct{}                     // one slot: look again now
+	live atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
@@ -371,6 +375,9 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if err := c.o.Audit.Append(tx, service, transitionEntry(s, d, next, actor)); err != nil {
+		return nil, err
+	}
+	if err := c.announce(tx, service, s, d, next, actor); err != nil {
 		return nil, err
 	}
 	if !d.Next.Phase.Live() && c.o.Ended != nil {

@@ -52,6 +52,24 @@ func TestStoreRefusesTransition(t *testing.T) {
 	}
 }
 
+// The first report of a rollout must already have priority on an overloaded host.
+func TestWasMeasuringBeforeAnyReport(t *testing.T) {
+	w := newWorld(t, newMemStore(time.Now), time.Now)
+	w.endpoints("v2", 1)
+	w.start(request())
+	w.tick(w.c)
+	if !w.c.WasMeasuring(request().Service) || w.c.WasMeasuring("other") {
+		t.Error("want priority for the rollout's service only")
+	}
+	if _, err := w.control(donav1.ControlRolloutRequest_ACTION_ABORT); err != nil {
+		t.Fatal(err)
+	}
+	w.tick(w.c)
+	if w.c.WasMeasuring(request().Service) {
+		t.Error("the service still has priority after the rollout ended")
+	}
+}
+
 // A cancelled Run returns, and so do the evaluations it began.
 func TestRunEnds(t *testing.T) {
 	w := newWorld(t, newMemStore(time.Now), time.Now)

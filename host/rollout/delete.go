@@ -9,7 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Forget deletes the rollout record and call statistics of a service that is being
+// Forget deletes the rollouts and call statistics of a service that is being
 // deleted. It returns Precondition if a rollout is active.
 func (c *Controller) Forget(tx store.Tx, service string) error {
 	var r statev1.Rollout
@@ -28,10 +28,13 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 			return err
 		}
 	}
-	for _, index := range []string{liveIndex, verifyIndex} {
+	for _, index := range []string{liveIndex, verifyIndex, recentIndex} {
 		if err := tx.IndexDelete(index, service); err != nil {
 			return err
 		}
+	}
+	if err := trimHistory(tx, service, 0); err != nil {
+		return err
 	}
 	_, err := purge.Index(tx, windowIndex(service), windowKey(service, ""), 0)
 	return err

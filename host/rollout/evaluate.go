@@ -80,6 +80,7 @@ func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Ro
 func (c *Controller) forget(live map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.live.Store(&live)
 	for key := range c.evals {
 		if id, known := live[key.service]; !known || id != "" && id != key.rollout {
 			delete(c.evals, key)

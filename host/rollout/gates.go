@@ -40,7 +40,10 @@ func (s State) builtinChecks(e Evidence, now time.Time) []Check {
 	if c := s.unansweredCheck(e, now); c.Verdict != Pass {
 		checks = append(checks, c)
 	}
-	return append(checks, s.errorCheck(e, now))
+	if c, applies := s.loadReportsCheck(e); applies {
+		checks = append(checks, c)
+	}
+	return append(checks, explainLoadReports(s.errorCheck(e, now), e))
 }
 
 // errorCheck applies the error limit to the step, to late calls and to the recent
@@ -145,7 +148,7 @@ func (s State) adjustSequential(c Check, e Evidence) Check {
 		c = s.againstStable(c, e, failures, limit, "failed")
 	}
 	c.noData = false // an undecided test is still collecting data
-	return s.waiveAtZero(c)
+	return s.waiveAtZero(explainLoadReports(c, e))
 }
 
 // latencyCheck tests "the percentile is at most limit" as a rate: the share of
@@ -186,7 +189,7 @@ func (s State) latencyCheck(e Evidence, name string, limit time.Duration, relati
 
 // baseline returns stable's calls of this step, or of all steps if those are few.
 func (s State) baseline(t Traffic) *statev1.Histogram {
-	if t.Step.Stable.GetRequests() >= minBaseline && !s.starvesStable() {
+	if timed(t.Step.Stable) >= minBaseline && !s.starvesStable() {
 		return t.Step.Stable
 	}
 	return sum(t.Step.Stable, t.Late.Stable, t.earlierStable)
@@ -194,10 +197,10 @@ func (s State) baseline(t Traffic) *statev1.Histogram {
 
 func (s State) latencyRatioCheck(e Evidence, ratio float64) Check {
 	baseline := s.baseline(e.Traffic)
-	if baseline.GetRequests() < minBaseline {
+	if timed(baseline) < minBaseline {
 		c := Check{Name: latencyRatioName, Provider: gateProvider, Bound: fmt.Sprintf("at most %g times stable", ratio)}
 		c.needsBaseline = s.starvesStable() && !e.fleet.stableDown
-		return s.waiveAtZero(c.with(Missing, "stable has served %d of the %d requests needed for a baseline", baseline.GetRequests(), minBaseline))
+		return s.waiveAtZero(c.with(Missing, "stable has served %d of the %d requests needed for a baseline", timed(baseline), minBaseline))
 	}
 	limit := time.Duration(ratio * float64(latencyAt(baseline, s.Plan.percentile())))
 	return s.latencyCheck(e, latencyRatioName, max(limit, time.Millisecond).Round(time.Microsecond), true)
@@ -218,7 +221,7 @@ func (s State) unansweredCheck(e Evidence, now time.Time) Check {
 	hung := max(overdue, s.Plan.hangAfter())
 
 	abandoned := func(h *statev1.Histogram) rate {
-		return rate{countAbove(h.GetAbandoned(), patience), h.GetRequests() + total(h.GetAbandoned())}
+		return rate{countAbove(h.GetAbandoned(), patience), timed(h) + total(h.GetAbandoned())}
 	}
 	// waiting counts the calls that have waited for at least from and less than to.
 	waiting := func(o openCalls, from, to time.Duration) rate {

@@ -42,11 +42,15 @@ func bucketLow(i int) uint64 {
 }
 
 func record(h *statev1.Histogram, us uint64, count uint64, success bool) {
+	recordUntimed(h, count, success)
+	h.Counts = addAt(h.Counts, bucketOf(us), count)
+}
+
+func recordUntimed(h *statev1.Histogram, count uint64, success bool) {
 	h.Requests += count
 	if !success {
 		h.Errors += count
 	}
-	h.Counts = addAt(h.Counts, bucketOf(us), count)
 }
 
 func addAt(counts []uint64, at int, n uint64) []uint64 {

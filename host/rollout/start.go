@@ -314,6 +314,9 @@ func (c *Controller) begin(tx store.Tx, actor, id string, before *scene, spec, r
 	if err := c.o.Service.PutWeights(tx, service, split(s), id); err != nil {
 		return nil, err
 	}
+	if err := c.archive(tx, service); err != nil {
+		return nil, err
+	}
 	if err := store.Save(tx, recordKey(service), r); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,12 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 	if err != nil || version == 0 {
 		return nil, err
 	}
-	s, err := stateOf(&r)
+	return c.statusOf(tx, service, &r)
+}
+
+// statusOf accepts the current record or an ended one.
+func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
+	s, err := stateOf(r)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +64,7 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
 	}
 	for i, q := range s.Plan.Queries {
-		st.Analysis = append(st.Analysis, shown(&r, s, i, q, tx.Now()))
+		st.Analysis = append(st.Analysis, shown(r, s, i, q, tx.Now()))
 	}
 	switch {
 	case s.inStep() && s.deferred == 0:
@@ -100,7 +105,8 @@ func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.A
 
 // bounded adds the bound to the line of a check that does not name it.
 func bounded(r *donav1.AnalysisResult, q Query) *donav1.AnalysisResult {
-	if bound := q.bound(); (q.HasMin || q.HasMax) && !strings.Contains(r.GetDetail(), bound) {
+	r.Bound = q.bound()
+	if bound := r.Bound; (q.HasMin || q.HasMax) && !strings.Contains(r.GetDetail(), bound) {
 		r.Detail = strings.TrimSpace(r.GetDetail() + " (bound: " + bound + ")")
 	}
 	return r

@@ -176,6 +176,11 @@ func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (
 			return nil, err
 		}
 	}
+	if current.state.ID != s.state.ID {
+		if err := c.archive(tx, service); err != nil {
+			return nil, err
+		}
+	}
 	quarantined, err := c.isQuarantined(tx, service, p.Canary)
 	if err == nil && quarantined {
 		err = c.lift(tx, actor, service, p.Canary, why)

@@ -57,6 +57,8 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 	add := func(h *statev1.Histogram, call *donav1.CallOutcome) {
 		if abandoned {
 			h.Abandoned = addAt(h.Abandoned, bucketOf(call.GetLatencyUs()), countOf(call))
+		} else if call.GetLoadReport() {
+			recordUntimed(h, countOf(call), call.GetSuccess())
 		} else {
 			record(h, call.GetLatencyUs(), countOf(call), statuses.succeeded(call))
 		}
@@ -286,10 +288,14 @@ func (c *Controller) Stats(tx store.ReadTx, service string, wall time.Time) ([]*
 		if sum.Requests == 0 && len(sum.Abandoned) == 0 {
 			continue
 		}
-		stats = append(stats, &donav1.VariantStats{
-			Variant: m.Member, Requests: sum.Requests, Errors: sum.Errors, Abandoned: total(sum.Abandoned), WindowSeconds: windowSeconds,
-			P50Us: quantile(sum, 0.50), P95Us: quantile(sum, 0.95), P99Us: quantile(sum, 0.99),
-		})
+		stats = append(stats, variantStats(m.Member, sum, windowSeconds))
 	}
 	return stats, nil
+}
+
+func variantStats(variant string, h *statev1.Histogram, seconds uint32) *donav1.VariantStats {
+	return &donav1.VariantStats{
+		Variant: variant, Requests: h.Requests, Errors: h.Errors, Abandoned: total(h.Abandoned), WindowSeconds: seconds,
+		P50Us: quantile(h, 0.50), P95Us: quantile(h, 0.95), P99Us: quantile(h, 0.99), LoadReported: loadReported(h),
+	}
 }

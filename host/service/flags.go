@@ -3,9 +3,9 @@ package service
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -15,7 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/dona/match"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // CheckFlag says what is wrong with a SetFlag request by itself.
@@ -27,11 +27,14 @@ func CheckFlag(req *donav1.SetFlagRequest) error {
 	if err := refusal.Check("rule.service", limits.Service(rule.Service)); err != nil {
 		return err
 	}
-	if err := refusal.Check("rule.flag", limits.Name(rule.Flag)); err != nil {
+	if err := refusal.Check("rule.flag", limits.Name(strings.TrimPrefix(rule.Flag, flagrule.SegmentPrefix))); err != nil {
 		return err
 	}
 	if req.Delete {
 		return nil
+	}
+	if !flagrule.IsSegment(rule) && strings.HasPrefix(rule.Flag, flagrule.SegmentPrefix) {
+		return refusal.Field("rule.type", "must be SEGMENT if the key starts with %q", flagrule.SegmentPrefix)
 	}
 	if rule.RolloutPercent > 100 {
 		return refusal.Field("rule.rollout_percent", "must be between 0 and 100, got %d", rule.RolloutPercent)
@@ -44,35 +47,21 @@ func CheckFlag(req *donav1.SetFlagRequest) error {
 			return err
 		}
 	}
-	if rule.HashVersion > 1 {
-		return refusal.Field("rule.hash_version", "must be 0 or 1 (dona-bucket-v1), got %d", rule.HashVersion)
+	if err := checkHashVersion(rule); err != nil {
+		return err
 	}
-	for i, t := range rule.Targeting {
-		at := fmt.Sprintf("rule.targeting[%d].", i)
-		if err := refusal.Check(at+"attribute", limits.Text(t.GetAttribute(), limits.AttributeLen)); err != nil {
-			return err
-		}
-		if err := refusal.Check(at+"variant", limits.Name(t.GetVariant())); err != nil {
-			return err
-		}
-	}
-	// Clients compile a flag's rules by the same code: what they cannot follow is not
-	// stored.
-	var wrong *match.Error
-	if errors.As(match.Check(rule.Targeting), &wrong) {
-		return refusal.Field("rule."+wrong.Field, "%s", wrong.Text)
-	}
-	return nil
+	return checkRules(rule)
 }
 
 // SetFlag sets or deletes a flag. The same rule again changes nothing and
 // writes no entry. Refusals: Invalid, NotFound (delete), Precondition
-// (expected_version is not current), Exhausted (limits).
+// (expected_version is not current, another type, invalid references), Exhausted (limits).
 func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRequest) error {
 	if err := CheckFlag(req); err != nil {
 		return err
 	}
 	rule := proto.Clone(req.Rule).(*donav1.FlagRule)
+	flagrule.Mark(rule)
 	rule.Version = 0                 // the host's to say
 	if req.Delete || rule.Disabled { // a kill switch
 		ctx = store.WithPriority(ctx, store.Critical)
@@ -84,6 +73,9 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		if err != nil {
 			return err
 		}
+		if name, segment := strings.CutPrefix(rule.Flag, flagrule.SegmentPrefix); segment && req.Delete && version == 0 {
+			return refusal.New(refusal.NotFound, "service %s has no segment %s", rule.Service, limits.Quote(name))
+		}
 		if req.Delete && version == 0 {
 			return refusal.New(refusal.NotFound, "service %s has no flag %s", rule.Service, limits.Quote(rule.Flag))
 		}
@@ -92,35 +84,46 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 				"is %d: flag %s is at version %d now; read it again", req.ExpectedVersion, limits.Quote(rule.Flag), version)}
 		}
 		if req.Delete {
+			if err := checkUnreferenced(tx, rule.Service, rule.Flag); err != nil {
+				return err
+			}
 			return p.deleteFlag(tx, actor, rule, &old, damaged)
 		}
 		if version != 0 && !damaged && proto.Equal(old.Rule, rule) {
 			return nil
 		}
-		if err := store.Save(tx, key, &statev1.FlagState{Rule: rule}); err != nil {
+		if err := checkUpdate(tx, old.Rule, rule); err != nil {
 			return err
 		}
-		if err := tx.IndexPut(flagIndex(rule.Service), rule.Flag, 0); err != nil {
-			return err
-		}
-		c := change{configured: true, recount: damaged, bytes: flagBytes(rule)}
-		if version != 0 {
-			c.bytes -= flagBytes(old.Rule)
-			c.urgent = switchesOff(old.Rule, rule)
-		} else {
-			c.flags = 1
-		}
-		if err := p.touch(tx, rule.Service, c); err != nil {
-			return err
-		}
-		return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
+		return p.putFlag(tx, actor, rule, &old, damaged)
 	})
 }
 
+func (p *Plane) putFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
+	if err := store.Save(tx, flagKey(rule.Service, rule.Flag), &statev1.FlagState{Rule: rule}); err != nil {
+		return err
+	}
+	if err := tx.IndexPut(flagIndex(rule.Service), rule.Flag, 0); err != nil {
+		return err
+	}
+	c := change{configured: true, recount: damaged, bytes: flagBytes(rule)}
+	if old.Rule != nil || damaged {
+		c.bytes -= flagBytes(old.Rule)
+		c.urgent = switchesOff(old.Rule, rule)
+	} else {
+		c.flags = 1
+	}
+	if err := p.touch(tx, rule.Service, c); err != nil {
+		return err
+	}
+	return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
+}
+
 // switchesOff reports whether an update is a kill switch: it disables the flag, or
-// removes its percentage or all of its targeting rules.
+// removes its percentage or all of its targeting rules. Any change to an extended flag
+// can be one, through a default, a prerequisite or a negation.
 func switchesOff(old, next *donav1.FlagRule) bool {
-	return next.Disabled ||
+	return next.Disabled || old.GetExtended() || next.Extended ||
 		old.GetRolloutPercent()+old.GetRolloutFraction() > 0 && next.RolloutPercent+next.RolloutFraction == 0 ||
 		len(old.GetTargeting()) > 0 && len(next.Targeting) == 0
 }
@@ -162,6 +165,13 @@ func flagDetail(rule *donav1.FlagRule) map[string]string {
 		}
 		d["rules"] = strconv.Itoa(len(rule.Targeting))
 		d["rules_sha256"] = fmt.Sprintf("%x", h.Sum(nil))
+	}
+	if rule.Extended {
+		b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(rule)
+		d["type"], d["definition_sha256"] = flagrule.TypeName(rule.Type), fmt.Sprintf("%x", sha256.Sum256(b))
+	}
+	if rule.DefaultVariant != "" {
+		d["default_variant"] = rule.DefaultVariant
 	}
 	return d
 }

@@ -118,3 +118,14 @@ func TestHostAndClientsAgree(t *testing.T) {
 		t.Errorf("%d flags were taken and %d refused: both have to come up", taken, refused)
 	}
 }
+
+func TestFlagWithDroppedFieldsIsRejected(t *testing.T) {
+	rule := &donav1.FlagRule{Service: "web", Flag: "f", RolloutPercent: 100, RolloutVariant: "v2", HashVersion: 2}
+	if err := CheckFlag(&donav1.SetFlagRequest{Rule: rule}); err == nil {
+		t.Error("accepted a flag whose prerequisites a client may have dropped")
+	}
+	rule.Extended = true
+	if err := CheckFlag(&donav1.SetFlagRequest{Rule: rule}); err != nil {
+		t.Errorf("removing the last extended field on purpose: %v", err)
+	}
+}

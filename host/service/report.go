@@ -128,7 +128,7 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 	if one.result.err != nil {
 		return nil, nil, one.result.err
 	}
-	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped}, one.result.applied, nil
+	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}, one.result.applied, nil
 }
 
 // The costs of an empty report and of an audit entry, in items.

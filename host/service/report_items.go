@@ -87,7 +87,7 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 	}
 	for _, e := range b.Exposures {
 		if accept(e.GetService(), e.GetUnixMs(), validExposure(e), true) {
-			increment(&s.exposures, sighting{seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion}, e.UnixMs / 1000}, 1)
+			increment(&s.exposures, sighting{seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion}, e.UnixMs / 1000}, uint64(max(e.Count, 1)))
 		}
 	}
 	for _, e := range b.Audits {
@@ -126,7 +126,7 @@ func validCall(c *donav1.CallOutcome) bool {
 
 func validExposure(e *donav1.Exposure) bool {
 	return e != nil && limits.Name(e.Flag) == nil && limits.OptionalName(e.Variant) == nil &&
-		reasonWords[e.Reason] != "" && len(e.UnitDigest) <= limits.UnitDigestLen
+		reasonWords[e.Reason] != "" && len(e.UnitDigest) <= limits.UnitDigestLen && uint64(e.Count) <= limits.CountPerItem
 }
 
 func validDecision(e *donav1.AuditEvent) bool {

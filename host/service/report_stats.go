@@ -15,7 +15,7 @@ import (
 const (
 	// statsDelay is how long a busy host buffers the statistics of a service without a
 	// running rollout. Writing them costs many times more than the rest of a report.
-	statsDelay = time.Second
+	statsDelay = 2 * time.Second
 	// maxBufferedStats bounds the buffer, in items.
 	maxBufferedStats   = 200_000
 	servicesPerStatsTx = 16
@@ -26,6 +26,7 @@ type rolloutCounter interface {
 	ReportAbandoned(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error
 	ReportOpen(tx store.Tx, service, reporter string, calls []*donav1.OpenCalls) error
 	Measuring(tx store.ReadTx, service string) (bool, error)
+	WasMeasuring(service string) bool
 	ReportKeys(service string, variants []string) []string
 }
 
@@ -45,10 +46,11 @@ func (s *stats) add(other stats) {
 	}
 }
 
-// measured reports whether the service had a running rollout at its last write.
+// measured reports whether the service had a running rollout at its last write or at the
+// controller's last tick. An overloaded host may shed every report that would cause a write.
 func (r *Reports) measured(service string) bool {
 	_, found := r.measuring.Load(service)
-	return found
+	return found || r.rollouts != nil && r.rollouts.WasMeasuring(service)
 }
 
 // statsKeys lists the records that writeStats reads.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // servingVariants returns the variants of a snapshot that can receive a request.
@@ -116,13 +117,11 @@ func (p *Plane) EligibleRegions(tx store.ReadTx, service, variant string) (regio
 	return regions, err
 }
 
-// FlagsRoutingTo lists the enabled flags that can select a variant.
+// FlagsRoutingTo lists the enabled routing flags that can select a variant.
 func (p *Plane) FlagsRoutingTo(tx store.ReadTx, service, variant string) (flags []string, err error) {
-	s := &Snapshot{Config: &donav1.ConfigSnapshot{}}
-	err = s.readFlags(tx, service, &Snapshot{})
-	for _, f := range s.Config.Flags {
-		targeted := slices.ContainsFunc(f.Targeting, func(t *donav1.TargetingRule) bool { return t.Variant == variant })
-		if !f.Disabled && (targeted || f.RolloutVariant == variant && f.RolloutPercent+f.RolloutFraction > 0) {
+	all, err := storedFlags(tx, service)
+	for _, f := range all {
+		if flagrule.Routes(f) && slices.Contains(flagrule.Selects(f), variant) {
 			flags = append(flags, f.Flag)
 		}
 	}

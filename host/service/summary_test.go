@@ -172,6 +172,19 @@ func TestLargeSummariesAreChainedEarly(t *testing.T) {
 	}
 }
 
+func TestCountedExposures(t *testing.T) {
+	w := newWorld(t)
+	w.register(beat("a", "v1", "eu"))
+	b := fleetReport("web", 1, 1)
+	b.Exposures[0].Count = 40
+	ack, _, err := service.NewReports(service.New(w.store, w.audit, "h1"), &counted{}, time.Now, nil).Take(t.Context(), developer, b)
+	must(t, err)
+	must(t, w.audit.Summarize(t.Context(), w.store, ""))
+	if sums, _ := w.chainedCounts("web"); !ack.ExposureCounts || sums["flag.exposure"] != 42 {
+		t.Errorf("ack %v, chained %v", ack, sums)
+	}
+}
+
 func TestReportsOnAFullStore(t *testing.T) {
 	w, counter := newWorld(t), &counted{}
 	w.register(beat("a", "v1", "eu"))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
@@ -26,7 +27,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	for key, m := range map[string]proto.Message{
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
 		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning),
-		sharedKey(service): new(statev1.SharedState),
+		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
 	} {
 		v.read(key, m)
 	}

@@ -13,7 +13,7 @@ import (
 const (
 	batchFrom     = 256 // streams; with fewer, waiting would rarely find a second heartbeat
 	maxBatch      = 256
-	maxBatchDelay = 50 * time.Millisecond
+	maxBatchDelay = 125 * time.Millisecond
 	batchTimeout  = 2 * time.Second
 )
 

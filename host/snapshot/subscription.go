@@ -143,6 +143,9 @@ func (s *Subscription) fromTheFuture(ctx context.Context, cur *published) (*publ
 	return cur, nil
 }
 
+// Newest returns the published snapshot. Next must have succeeded before.
+func (s *Subscription) Newest() *Built { return s.feed.current.Load().built }
+
 // Close gives the place up.
 func (s *Subscription) Close() {
 	if s.closed.Swap(true) {

@@ -231,7 +231,7 @@ func (p *pinned) committed(base uint64, txs []TxWrites) {
 // waits until the hard writes that it has seen are durable.
 func (e *Engine) viewRemote(ctx context.Context, fn func(tx ReadTx) error) (again bool, err error) {
 	p := newPinned(nil, 0)
-	a, err := e.remote.Read(ctx, &Query{})
+	a, err := e.views.Read(ctx, &Query{})
 	if err != nil {
 		return false, err
 	}
@@ -256,7 +256,7 @@ func (e *Engine) viewRemote(ctx context.Context, fn func(tx ReadTx) error) (agai
 			}
 			return false, err
 		}
-		if a, err = e.remote.Read(ctx, p.wantedAll()); err != nil {
+		if a, err = e.views.Read(ctx, p.wantedAll()); err != nil {
 			return false, err
 		}
 	}

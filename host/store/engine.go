@@ -35,7 +35,8 @@ type Engine struct {
 	remote   Remote
 	bounded  Bounded
 	opts     Options
-	cache    *cache // of a Remote
+	cache    *cache        // of a Remote
+	views    groupedReader // of a Remote
 	watches  *watches
 
 	mu       sync.Mutex
@@ -75,7 +76,7 @@ func New(b Backend, o Options) *Engine {
 	case Resident:
 		e.resident = b
 	case Remote:
-		e.remote = b
+		e.remote, e.views.read = b, b.Read
 		e.cache = newCache(o.MaxCached)
 	default:
 		panic("store: a backend must be a Resident or a Remote")

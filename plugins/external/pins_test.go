@@ -377,7 +377,7 @@ func TestLockChangesWhileItServes(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(dir, lock.Name), []byte("- {\n"), 0o600))
 	until(t, "the broken lock to be told", func() bool {
 		s := h.status(plugins.KindAnalysis, name)
-		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "will be rejected at its next start: ") && strings.Contains(s.GetReason(), "is not YAML")
+		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "will be rejected at its next start: ") && strings.Contains(s.GetReason(), "is not valid YAML")
 	})
 	cancel()
 	callers.Wait()

@@ -73,8 +73,8 @@ func TestRefusedWithPlaceAndCure(t *testing.T) {
 	change := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	for name, tc := range map[string]struct{ text, want string }{
 		"empty":            {"", "l: is empty: use [] for a lock file without plugins"},
-		"no YAML":          {"- {", "l: is not YAML: "},
-		"two documents":    {good + "---\n[]\n", "l: has more than one document"},
+		"no YAML":          {"- {", "l:1:1: is not valid YAML: "},
+		"two documents":    {good + "---\n[]\n", "l:7:1: must contain only one YAML document"},
 		"no list":          {"name: mine\n", "l:1:1: is not a list of plugins"},
 		"no mapping":       {"- mine\n", "l:1:3: a plugin entry must be a mapping with name, version, kind, platforms"},
 		"unknown key":      {good + "  digest: x\n", `l:6:3: unknown key "digest": valid keys are name, version, kind, platforms`},
@@ -91,8 +91,8 @@ func TestRefusedWithPlaceAndCure(t *testing.T) {
 		"digest":           {change(sum, "sha256:0A"), `l:5:18: linux_amd64 has the digest "sha256:0A": must be sha256: followed by 64`},
 		"digest in caps":   {change(sum, strings.ToUpper(sum)), `must be sha256: followed by 64 lowercase hex digits`},
 		"digest with more": {change(sum, "\""+sum+"\\n\""), `must be sha256: followed by 64 lowercase hex digits`},
-		"anchor":           {change("probe", "&a probe"), `l:3:9: kind is not a single value`},
-		"alias":            {"- &a {name: mine, version: 1.0.0, kind: probe, platforms: {linux_amd64: " + sum + "}}\n- *a\n", `l:1:3: a plugin entry must be a mapping`},
+		"anchor":           {change("probe", "&a [*a]"), `l:3:13: has an alias inside its own anchor`},
+		"alias":            {"- &a {name: mine, version: 1.0.0, kind: probe, platforms: {linux_amd64: " + sum + "}}\n- *a\n", `l:2:3: duplicate plugin mine`},
 		"tag":              {change("probe", "!!str probe"), `l:3:9: kind is not a single value`},
 		"null":             {"~\n", "l:1:1: is not a list"},
 		"too long":         {good + "#" + strings.Repeat("x", MaxSize), "the limit is 1048576"},

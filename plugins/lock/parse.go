@@ -1,15 +1,15 @@
 package lock
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
 // maxProblems is how many an error lists.
@@ -55,21 +55,15 @@ func (p *parser) parse(data []byte) (entries []Entry) {
 		p.add(nil, "is too long: the limit is %d bytes", MaxSize)
 		return nil
 	}
-	var doc yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	switch err := decoder.Decode(&doc); {
-	case errors.Is(err, io.EOF):
+	list, problem := yamldoc.Parse(data)
+	switch {
+	case problem != nil:
+		p.add(&yaml.Node{Line: problem.Line, Column: problem.Column}, "%s", problem.Text)
+		return nil
+	case list == nil:
 		p.add(nil, "is empty: use [] for a lock file without plugins")
 		return nil
-	case err != nil:
-		p.add(nil, "is not YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
-		return nil
 	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		p.add(nil, "has more than one document: only one is allowed")
-		return nil
-	}
-	list := doc.Content[0]
 	if list.Kind != yaml.SequenceNode || !plain(list) {
 		p.add(list, "is not a list of plugins, each with name, version, kind and platforms")
 		return nil
@@ -91,11 +85,8 @@ func (p *parser) parse(data []byte) (entries []Entry) {
 	return entries
 }
 
-// plain refuses anchors, aliases and tags: nothing may stand for something that is
-// written elsewhere.
-func plain(n *yaml.Node) bool {
-	return n.Kind != yaml.AliasNode && n.Anchor == "" && n.Style&yaml.TaggedStyle == 0
-}
+// plain reports whether a node has no tag.
+func plain(n *yaml.Node) bool { return n.Style&yaml.TaggedStyle == 0 }
 
 var keys = []string{"name", "version", "kind", "platforms"}
 
@@ -127,7 +118,7 @@ func (p *parser) entry(n *yaml.Node) (e Entry, ok bool) {
 	}
 	e.Name = text("name", ValidName, NameRule)
 	e.Version = text("version", func(s string) bool { _, ok := ParseVersion(s); return ok }, "a semantic version, such as 1.2.0")
-	e.Kind = text("kind", func(s string) bool { return slices.Contains(Kinds, s) }, strings.Join(Kinds, ", "))
+	e.Kind = units.Keyword(text("kind", func(s string) bool { return slices.Contains(Kinds, units.Keyword(s)) }, strings.Join(Kinds, ", ")))
 	if f, there := find(fields, "platforms"); there {
 		e.Platforms = p.platforms(f.value)
 	} else {

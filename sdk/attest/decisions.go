@@ -21,9 +21,12 @@ type Decisions struct {
 type decisions struct {
 	counts map[string]*Decisions // by the raw bytes of what is counted apart
 	key    []byte
+	xds    xdsCallers
 }
 
-func newDecisions() *decisions { return &decisions{counts: map[string]*Decisions{}} }
+func newDecisions() *decisions {
+	return &decisions{counts: map[string]*Decisions{}, xds: xdsCallers{}}
+}
 
 // add counts an entry and returns how many batches it says are lost. The cause is
 // not empty when the entry shows a call that was allowed where none may be.
@@ -31,6 +34,8 @@ func (d *decisions) add(l *line) (lost uint64, cause string) {
 	switch string(l.kind) {
 	case "call.decision":
 		return 0, d.decision(l)
+	case "xds.callers":
+		d.xds.add(l)
 	case "stats.gap":
 		n, err := strconv.ParseUint(l.value("missing"), 10, 64)
 		if err != nil {

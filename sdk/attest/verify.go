@@ -365,6 +365,9 @@ func (v *verifier) result(pages int) (*Result, error) {
 	if unnamed > 0 {
 		open("data residency of %s: the entries list no allowed regions", counted(unnamed, "call"))
 	}
+	if callers := v.decisions.xds; len(callers) > 0 {
+		open("data residency of calls from xDS clients, which have no per-decision records: %s", callers)
+	}
 	if r.Gaps > 0 {
 		open("the contents of %s from clients: lost before reaching the host", counted(r.Gaps, "batch"))
 	}

@@ -26,11 +26,24 @@ type Evaluation struct {
 	Broken        bool          // it is that this client cannot follow the flag
 	ConfigVersion uint64        // of the snapshot
 	Stale         bool          // no host confirms the snapshot at the moment
+	Value         *Value        // of a value flag; its methods accept nil, as in e.Value.Bool(false)
+}
+
+// Value is the value of a value flag.
+type Value = decide.Value
+
+// FlagFingerprints maps each flag to a number that changes when a new snapshot can change
+// the flag's results. It is nil until there is a snapshot. See Changed.
+func (s *Service) FlagFingerprints() map[string]uint64 {
+	if st := s.current.Load(); st != nil {
+		return st.program.FlagFingerprints()
+	}
+	return nil
 }
 
 // Flag evaluates one flag, for applications that ask what is switched on without
-// making a call. By the rules of decisions, a variant that is quarantined or has no
-// endpoint that may serve is not given. Exposures are recorded for requests with a
+// making a call. A routing flag does not return a variant that is quarantined or has no
+// eligible endpoint. Exposures are recorded for requests with a
 // unit; nothing else is. The error is ErrNoFlag, ErrNoData, or says what is wrong
 // with the unit.
 func (s *Service) Flag(ctx context.Context, key string, req Request) (Evaluation, error) {
@@ -60,6 +73,6 @@ func (s *Service) Flag(ctx context.Context, key string, req Request) (Evaluation
 		o.Evaluated(ctx, s.name, out.ConfigVersion, digestOf(req.Unit), FlagGave{Flag: key, Variant: res.Variant, Reason: res.Reason})
 	}
 	out.Variant, out.Reason, out.Everyone, out.Ruled = res.Variant, res.Reason, res.Everyone, res.Ruled
-	out.Problem, out.Broken = res.Why, res.Broken
+	out.Problem, out.Broken, out.Value = res.Why, res.Broken, res.Value
 	return out, nil
 }

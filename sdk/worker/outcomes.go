@@ -21,8 +21,9 @@ const (
 	// counted, so that no request ever waits for a host.
 	MaxOutcomes = 65_536
 
-	maxBatches  = 16          // in one call
-	sendEvery   = time.Second // less when a batch is full
+	maxBatches  = 16                     // in one call
+	sendEvery   = time.Second            // less when a batch is full
+	busyEvery   = 100 * time.Millisecond // while there are several batches to share a call
 	maxHostName = 253
 )
 
@@ -37,6 +38,9 @@ type Outcome struct {
 	Status     int // of HTTP; what is none, as the reply of a SOCKS5 proxy, is left out
 	TargetHost string
 	At         time.Time // zero = now
+
+	Verdict    controlplanev1.Outcome_Verdict // of outlier detection, if the worker has it
+	EjectedFor time.Duration                  // with VERDICT_EJECTED and VERDICT_BANNED
 }
 
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
@@ -146,11 +150,14 @@ func (s *session) sendOutcomes(ctx context.Context) error {
 			}
 			return context.Cause(ctx)
 		}
+		before := m.sequence
 		err := m.send(ctx)
 		switch {
 		case err == nil:
 			retry.Applied()
-			wait, more = sendEvery, q.more
+			if wait, more = sendEvery, q.more; m.sequence > before+1 {
+				wait, more = busyEvery, nil
+			}
 		case ctx.Err() != nil: // above
 		case ending(err):
 			return fmt.Errorf("report outcomes: %w", err)
@@ -170,13 +177,15 @@ type mailer struct {
 	avoid    int
 }
 
-// send sends until nothing is left, or a call fails.
+// send sends what is queued, until that is done or a call fails.
 func (m *mailer) send(ctx context.Context) error {
 	q := &m.w.outcomes
-	for {
-		for len(m.batches) < maxBatches {
+	for drained := false; ; {
+		// Outcomes that arrive during the last call wait for the next send, or a busy worker
+		// would make one small call after another.
+		for len(m.batches) < maxBatches && !drained {
 			next := q.take(m.batch)
-			if len(next) == 0 {
+			if drained = len(next) < m.batch; len(next) == 0 {
 				break
 			}
 			m.sequence++
@@ -237,12 +246,16 @@ func (s *session) deliver(ctx context.Context, avoid int, batches []*controlplan
 
 func (s *session) newBatch(sequence uint64, list []Outcome) *controlplanev1.OutcomeBatch {
 	b := &controlplanev1.OutcomeBatch{WorkerId: s.w.config.WorkerID, SessionId: s.id, Sequence: sequence}
-	for _, o := range list {
-		b.Outcomes = append(b.Outcomes, &controlplanev1.Outcome{
+	messages := make([]controlplanev1.Outcome, len(list))
+	b.Outcomes = make([]*controlplanev1.Outcome, len(list))
+	for i, o := range list {
+		b.Outcomes[i] = &messages[i]
+		messages[i] = controlplanev1.Outcome{
 			ProxyId: o.ProxyID, Routing: o.Routing, Stage: o.Stage, Success: o.Success, ErrorClass: o.Class,
 			LatencyMs: uint32(min(max(0, o.Latency.Milliseconds()), math.MaxUint32)), Status: httpStatus(o.Status),
 			UnixMs: o.At.UnixMilli(), TargetHost: text(o.TargetHost, maxHostName),
-		})
+			Verdict: o.Verdict, EjectedMs: uint32(min(max(0, o.EjectedFor.Milliseconds()), math.MaxUint32)),
+		}
 	}
 	return b
 }

@@ -205,15 +205,42 @@ func (w *Worker) take(v *View, r *Routing, p *Proxy, got admission) (l Lease, su
 	return l, true, nil
 }
 
+// contention detects overlapping picks. Without them, all picks share one cursor, so that a
+// sequential client sees the proxies in order.
+type contention struct {
+	busy  atomic.Bool
+	until atomic.Int64 // picks are spread over the cursors until this instant
+}
+
+// enter reports whether the caller is alone. If so, it must clear busy after its pick.
+func (c *contention) enter(now int64) bool {
+	if now < c.until.Load() {
+		return false
+	}
+	if c.busy.CompareAndSwap(false, true) {
+		return true
+	}
+	c.until.Store(now + int64(time.Millisecond))
+	return false
+}
+
 // choose reserves a place on one of a tier's proxies. When there is none it says full if
 // that is what kept it from one.
 func (t *tier) choose(now int64, key uint64, tried []string) (*Proxy, admission) {
 	if len(t.proxies) == 0 {
 		return nil, refused
 	}
-	var here byte
-	picker := t.pickers[uintptr(unsafe.Pointer(&here))>>11*0x9e3779b9>>16&uintptr(len(t.pickers)-1)]
+	picker, alone := t.pickers[0], false
+	if t.contention != nil {
+		if alone = t.contention.enter(now); !alone {
+			var here byte
+			picker = t.pickers[uintptr(unsafe.Pointer(&here))>>11*0x9e3779b9>>16&uintptr(len(t.pickers)-1)]
+		}
+	}
 	i, load := picker.Choose(key, tried)
+	if alone {
+		t.contention.busy.Store(false)
+	}
 	if load == nil {
 		return nil, refused // everything was tried
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
@@ -77,10 +79,12 @@ type Routing struct {
 	Resolve       controlplanev1.Resolve // REMOTE or PINNED
 	Stickiness    *controlplanev1.Stickiness
 	Policy        *target.Policy
+	BanStatuses   []uint32      // response statuses that rest a proxy for this routing
+	BanDuration   time.Duration // 0 = the worker decides
 
 	view    *View
 	hosts   target.Hosts
-	ports   []uint32
+	ports   []uint32 // sorted
 	clients []string
 	methods []string
 	hash    *donav1.HashPolicy // what a key is made of; nil = the plan has no keys
@@ -93,6 +97,18 @@ type tier struct {
 	proxies []*Proxy
 	pickers []*plan.Picker // with a cursor each, and else the same; a power of two of them
 	ordered bool           // a scan begins with the first
+
+	plan       *donav1.Plan
+	contention *contention // nil with a single picker
+}
+
+// ProxyIDs lists the proxies that the routing can pick, including suspect ones.
+func (r *Routing) ProxyIDs() []string {
+	var ids []string
+	for _, p := range slices.Concat(r.healthy.proxies, r.suspect.proxies) {
+		ids = append(ids, p.ID)
+	}
+	return ids
 }
 
 // Request is what a routing is found by, and a key made of.
@@ -116,7 +132,8 @@ func (v *View) Route(q *Request) *Routing {
 }
 
 func (r *Routing) matches(q *Request) bool {
-	return (len(r.ports) == 0 || slices.Contains(r.ports, uint32(q.Target.Port))) &&
+	_, port := slices.BinarySearch(r.ports, uint32(q.Target.Port))
+	return (len(r.ports) == 0 || port) &&
 		(len(r.clients) == 0 || slices.Contains(r.clients, q.Client)) &&
 		(len(r.methods) == 0 || slices.Contains(r.methods, q.Method)) &&
 		(r.hosts.Empty() || r.hosts.Has(q.Target))
@@ -231,7 +248,8 @@ func (w *Worker) proxy(c *content, m *controlplanev1.Proxy, received int64) (*Pr
 func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing, error) {
 	r := &Routing{
 		Name: m.GetName(), OnUnavailable: m.GetOnUnavailable(), WaitTimeout: m.GetWaitTimeout().AsDuration(), Resolve: m.GetResolve(), Stickiness: m.GetStickiness(),
-		ports: m.GetMatch().GetPorts(), clients: m.GetMatch().GetClients(), methods: m.GetMatch().GetMethods(),
+		BanStatuses: m.GetBanStatuses(), BanDuration: max(m.GetBanDuration().AsDuration(), 0),
+		ports: slices.Sorted(slices.Values(m.GetMatch().GetPorts())), clients: m.GetMatch().GetClients(), methods: m.GetMatch().GetMethods(),
 	}
 	switch {
 	case r.Name == "":
@@ -275,7 +293,11 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 			r.suspect.proxies = append(r.suspect.proxies, proxy)
 		}
 	}
-	return r, errors.Join(r.healthy.build(p), r.suspect.build(p))
+	old := &Routing{}
+	if v := w.view.Load(); v != nil && v.byName[r.Name] != nil {
+		old = v.byName[r.Name]
+	}
+	return r, errors.Join(r.healthy.build(p, &old.healthy), r.suspect.build(p, &old.suspect))
 }
 
 // byWeight is the plan of a routing that has none: in turn, by the weights of its
@@ -307,7 +329,8 @@ const maxPickers = 8
 
 // build makes the pickers. A plan that keeps a position has several of them, so that
 // requests on several cores do not write to one line of memory.
-func (t *tier) build(p *donav1.Plan) error {
+// If nothing changed since old, its pickers are kept, and so is the order of rotation.
+func (t *tier) build(p *donav1.Plan, old *tier) error {
 	if len(t.proxies) == 0 {
 		return nil
 	}
@@ -324,6 +347,16 @@ func (t *tier) build(p *donav1.Plan) error {
 			}
 			return strings.Compare(a.ID, b.ID)
 		})
+	}
+	same := func(a, b *Proxy) bool {
+		return a.slot == b.slot && a.Upstream == b.Upstream && a.capacity == b.capacity
+	}
+	if t.plan = p; slices.EqualFunc(t.proxies, old.proxies, same) && proto.Equal(p, old.plan) {
+		t.pickers, t.contention = old.pickers, old.contention
+		return nil
+	}
+	if pickers > 1 {
+		t.contention = &contention{}
 	}
 	candidates := make([]plan.Candidate, len(t.proxies))
 	for i, proxy := range t.proxies {

@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/shared/jsonpath"
 )
 
 // Name is the plugin's name.
@@ -35,7 +36,7 @@ type Analysis struct{}
 
 // Configure validates a configuration.
 func (Analysis) Configure(ctx context.Context, c Config) error {
-	if _, err := parsePath(c.Path); err != nil {
+	if _, err := jsonpath.Parse(c.Path); err != nil {
 		return err
 	}
 	_, err := c.request(ctx, nil)

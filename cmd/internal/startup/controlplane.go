@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/pemkey"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // A ControlPlane is what a file says of the connection to the control plane: whether it is
@@ -36,20 +37,12 @@ type ControlPlane struct {
 // Fields reads controlPlane in the file called name.
 func (c *ControlPlane) Fields(name string) func(strict.Value) {
 	fields := strict.Fields{
-		"tls": func(v strict.Value) {
-			v.Fields(strict.Fields{
-				"mode": func(v strict.Value) { c.Plain = v.Enum("mtls", "disabled") == 1 },
-				"cert": Other, "key": Other, "ca": Other,
-			})
-		},
-		"gatewayTLS": Other, "checkerTLS": Other,
-		"listen": Other, "trustDomain": Other, "maxMessageBytes": Other, "maxConcurrentStreams": Other,
-		"maxStreamDuration": Other, "maxCheckClaim": Other, "keepalive": Other, "maxRuntimeCounters": Other,
+		"tls": Shared(strict.Fields{"mode": func(v strict.Value) { c.Plain = v.Enum("mtls", "disabled") == 1 }}),
 	}
 	fields[c.Key] = func(v strict.Value) {
 		v.Fields(strict.Fields{"cert": Path(name, &c.cert), "key": Path(name, &c.key), "ca": Path(name, &c.ca)})
 	}
-	return func(v strict.Value) { v.Fields(fields) }
+	return Shared(fields)
 }
 
 // Check reads the files once. If none are configured, it waits for an SVID from
@@ -122,7 +115,7 @@ func (c *ControlPlane) id() (string, error) {
 	if c.agent != nil {
 		return c.idIn(c.agent.ID().String(), []*url.URL{c.agent.ID().URL()})
 	}
-	text, err := os.ReadFile(c.cert)
+	text, err := textfile.Read(c.cert)
 	if err != nil {
 		return "", err
 	}
@@ -173,5 +166,9 @@ func (c *ControlPlane) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) 
 	if c.agent != nil {
 		return c.agent.GetX509BundleForTrustDomain(domain)
 	}
-	return x509bundle.Load(domain, c.ca)
+	text, err := textfile.Read(c.ca)
+	if err != nil {
+		return nil, err
+	}
+	return x509bundle.Parse(domain, text)
 }

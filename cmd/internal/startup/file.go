@@ -2,8 +2,9 @@ package startup
 
 import (
 	"fmt"
-	"path/filepath"
+	"strings"
 
+	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/config/strict"
 )
 
@@ -17,18 +18,17 @@ func ReadFile(name string, fields strict.Fields) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	return strict.Read(name, text, func(root strict.Value) { root.Fields(fields) })
+	return strict.Read(name, text, Shared(fields))
 }
 
-// Path reads the name of a file, which is relative to the folder of the file called name.
-func Path(name string, to *string) func(strict.Value) {
+// Shared reads a section that other programs also read, and skips their keys.
+func Shared(fields strict.Fields) func(strict.Value) {
 	return func(v strict.Value) {
-		v.String(to, nil)
-		if *to != "" && !filepath.IsAbs(*to) {
-			*to = filepath.Join(filepath.Dir(name), *to)
-		}
+		v.Nest(fields).Without(func(key string) bool {
+			return fields[key] == nil && config.IsKey(strings.TrimPrefix(v.Path()+"."+key, "."))
+		}).Fields(fields)
 	}
 }
 
-// Other leaves a key alone that another program reads.
-func Other(v strict.Value) { _ = v.Any() }
+// Path reads the name of a file, which is relative to the folder of the file called name.
+func Path(name string, to *string) func(strict.Value) { return config.ReadPath(name, to) }

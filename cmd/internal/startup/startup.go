@@ -18,6 +18,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
+
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // Exit codes, the same for all programs.
@@ -47,6 +49,7 @@ var ErrVersion = errors.New("version requested")
 type Option struct {
 	Flag, Variable, Help string
 	Value                *string
+	Switch               bool // the flag alone sets Value to "true"
 }
 
 // Given refuses the option when it has no value.
@@ -75,17 +78,21 @@ func (c Command) Parse(args, environ []string, stdout io.Writer) (autoIdentity b
 	flags.SetOutput(io.Discard)
 	version := flags.Bool("version", false, "")
 	for _, o := range c.Options {
+		if o.Switch {
+			*o.Value = lookup(environ, o.Variable)
+			flags.BoolFunc(o.Flag, "", func(value string) error {
+				*o.Value = value
+				return nil
+			})
+			continue
+		}
 		flags.StringVar(o.Value, o.Flag, lookup(environ, o.Variable), "")
 	}
 	var wrong error
-	switch v := lookup(environ, identityVariable); v {
-	case "true":
-		autoIdentity = true
-	case "", "false":
-	default:
+	if v := lookup(environ, identityVariable); v != "" && (*units.BoolFlag)(&autoIdentity).Set(v) != nil {
 		wrong = Usagef("%s must be true or false, got %.40q", identityVariable, v)
 	}
-	flags.BoolVar(&autoIdentity, "auto-identity", autoIdentity, "")
+	flags.Var((*units.BoolFlag)(&autoIdentity), "auto-identity", "")
 	err = flags.Parse(args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -130,7 +137,7 @@ func (c Command) help(w io.Writer) {
 
 // Loopback reports whether a host is this machine under a name that needs no lookup.
 func Loopback(host string) bool {
-	if host == "localhost" {
+	if strings.EqualFold(host, "localhost") {
 		return true
 	}
 	a, err := netip.ParseAddr(host)
@@ -150,7 +157,7 @@ func Listen(flag, address string) error {
 
 // LogLevel fills in the default of -log-level and refuses what is none.
 func LogLevel(level *string) error {
-	switch *level {
+	switch *level = units.Keyword(*level); *level {
 	case "":
 		*level = "info"
 	case "debug", "info", "warn", "error":

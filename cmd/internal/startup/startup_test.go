@@ -30,7 +30,7 @@ func TestParse(t *testing.T) {
 		{[]string{"-auto-identity"}, nil, "", true, ""},
 		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, "", true, ""},
 		{[]string{"-auto-identity=false"}, []string{"PROXY_POOL_AUTO_IDENTITY=true"}, "", false, ""},
-		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=yes"}, "", false, "must be true or false"},
+		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=maybe"}, "", false, "must be true or false"},
 		{[]string{"-y"}, nil, "", false, "p -help lists the flags"},
 		{[]string{"word"}, nil, "", false, `unexpected argument "word"`},
 	} {

@@ -1,6 +1,8 @@
 package strict
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -11,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // String reads a single value as text; check, when there is one, says what is
@@ -35,11 +38,12 @@ func (v Value) Bool(into *bool) {
 	if !ok {
 		return
 	}
-	if text != "true" && text != "false" {
+	b, err := units.Bool(text)
+	if err != nil {
 		v.Refuse("is %s (allowed: true, false)", limits.Quote(text))
 		return
 	}
-	*into = text == "true"
+	*into = b
 }
 
 // Uint reads a whole number between least and most.
@@ -59,20 +63,33 @@ func (v Value) Uint(into *uint32, least, most uint32) {
 
 // Duration reads a duration with its unit, between least and most.
 func (v Value) Duration(into *time.Duration, least, most time.Duration) {
-	allowed := Short(least) + " to " + Short(most) + ", with a unit"
+	readRange(v, into, least, most, units.Duration, Short(least)+" to "+Short(most)+", with a unit")
+}
+
+// Size reads a number of bytes with an optional unit, between least and most.
+func (v Value) Size(into *int64, least, most int64) {
+	readRange(v, into, least, most, units.Size, fmt.Sprintf("%d to %d bytes, or a size such as 64KiB", least, most))
+}
+
+// Percent reads a percentage with an optional % sign, between least and most.
+func (v Value) Percent(into *float64, least, most float64) {
+	readRange(v, into, least, most, units.Percent, fmt.Sprintf("%g%% to %g%%", least, most))
+}
+
+func readRange[T cmp.Ordered](v Value, into *T, least, most T, parse func(string) (T, error), allowed string) {
 	text, ok := v.scalar(allowed)
 	if !ok {
 		return
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d < least || d > most || !strings.ContainsAny(text, "nuµμmsh") {
+	n, err := parse(text)
+	if err != nil || n < least || n > most {
 		v.Refuse("is %s (allowed: %s)", limits.Quote(text), allowed)
 		return
 	}
-	*into = d
+	*into = n
 }
 
-// Enum reads one of some words and returns its place among them, -1 for a
+// Enum reads one of words in any letter case and returns its index, or -1 after a
 // problem.
 func (v Value) Enum(words ...string) int {
 	allowed := strings.Join(words, ", ")
@@ -80,7 +97,7 @@ func (v Value) Enum(words ...string) int {
 	if !ok {
 		return -1
 	}
-	i := slices.Index(words, text)
+	i := slices.IndexFunc(words, func(word string) bool { return units.Keyword(word) == units.Keyword(text) })
 	if i < 0 {
 		v.Refuse("is %s (allowed: %s)", limits.Quote(text), allowed)
 	}

@@ -1,8 +1,7 @@
 // Package strict reads YAML that is configuration: every key is known, stands
 // once and has a value of its type, and everything that is wrong is told at
-// once, each with file, line, column, key, reason and what is allowed. Aliases,
-// anchors, merge keys, tags and second documents are refused, so a document
-// means what it shows and cannot grow.
+// once, each with file, line, column, key, reason and what is allowed. Aliases
+// and merge keys are expanded. Tags and second documents are rejected.
 //
 // A reader of configuration calls [Read] with a function that takes the
 // document's root and says, with [Value.Fields], what may be in it. The package
@@ -13,15 +12,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
 // Bounds of a document.
@@ -112,35 +110,19 @@ func (r *reader) add(line, col int, key, format string, args ...any) {
 	})
 }
 
-// atLine is how the parser begins what it says.
-var atLine = regexp.MustCompile(`^line (\d+): `)
-
 func (r *reader) parse(text []byte) (root Value, ok bool) {
 	if len(text) > MaxBytes {
 		r.add(1, 1, "", "is too large: %d bytes, maximum %d", len(text), MaxBytes)
 		return root, false
 	}
-	var doc yaml.Node
-	decoder := yaml.NewDecoder(strings.NewReader(string(text)))
-	switch err := decoder.Decode(&doc); {
-	case errors.Is(err, io.EOF):
+	node, problem := yamldoc.Parse(text)
+	switch {
+	case problem != nil:
+		r.add(problem.Line, problem.Column, "", "%s", problem.Text)
+	case node == nil:
 		r.add(1, 1, "", "is empty; expected a mapping of settings")
-		return root, false
-	case err != nil:
-		said := strings.TrimPrefix(err.Error(), "yaml: ")
-		line := 1
-		if m := atLine.FindStringSubmatch(said); m != nil {
-			said = strings.TrimPrefix(said, m[0])
-			_, _ = fmt.Sscan(m[1], &line)
-		}
-		r.add(line, 1, "", "is not valid YAML: %s", said)
-		return root, false
 	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		r.add(1, 1, "", "must contain only one YAML document")
-		return root, false
-	}
-	return Value{r: r, node: doc.Content[0]}, true
+	return Value{r: r, node: node}, node != nil
 }
 
 // Value is one place of a document: a node and the path to it.
@@ -171,7 +153,8 @@ func (f Fields) String() string {
 
 // Fields reads a mapping: each value goes to the function of its key, in the
 // document's order. Keys that are unknown or stand twice, and required ones that
-// are missing, are problems.
+// are missing, are problems. An optional key without a value counts as absent; see
+// [Value.NotEmpty].
 func (v Value) Fields(fields Fields, required ...string) {
 	if !v.is(yaml.MappingNode, "a mapping with "+fields.String()) {
 		return
@@ -184,7 +167,7 @@ func (v Value) Fields(fields Fields, required ...string) {
 			key.Refuse("is not a setting (allowed: %s)", fields)
 		case seen[word]:
 			key.Refuse("is specified twice")
-		default:
+		case !yamldoc.IsNull(value.node) || slices.Contains(required, word):
 			read(value)
 		}
 		seen[word] = true
@@ -267,17 +250,13 @@ func (v Value) is(kind yaml.Kind, what string) bool {
 	return true
 }
 
-// plain refuses what would make a document mean more than it shows.
+// plain rejects tags.
 func (v Value) plain() bool {
-	switch {
-	case v.node.Kind == yaml.AliasNode, v.node.Anchor != "":
-		v.Refuse("has an anchor or an alias (allowed: literal values)")
-	case v.node.Style&yaml.TaggedStyle != 0:
+	if v.node.Style&yaml.TaggedStyle != 0 {
 		v.Refuse("has the tag %s (allowed: values without tags)", limits.Quote(v.node.Tag))
-	default:
-		return true
+		return false
 	}
-	return false
+	return true
 }
 
 func (v Value) kind() string {

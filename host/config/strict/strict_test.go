@@ -54,7 +54,7 @@ func TestAny(t *testing.T) {
 		t.Errorf("got %#v, want %#v", got, want)
 	}
 	for _, text := range []string{
-		"a: .inf", "a: .nan", "a: !!float 1", "a: &x 1\nb: *x", "a: 1\na: 2", "? [a]\n: b", "? {a: b}\n: c",
+		"a: .inf", "a: .nan", "a: !!float 1", "a: &x [*x]", "a: 1\na: 2", "? [a]\n: b", "? {a: b}\n: c",
 		strings.Repeat("a: {", 30) + strings.Repeat("}", 30), strings.Repeat("[", 30) + strings.Repeat("]", 30), "a: \"\\0\"",
 	} {
 		var all *strict.Error
@@ -64,14 +64,14 @@ func TestAny(t *testing.T) {
 	}
 }
 
-// TestSmallDocumentsStaySmall: aliases are refused before they are followed.
+// TestSmallDocumentsStaySmall: alias expansion is limited.
 func TestSmallDocumentsStaySmall(t *testing.T) {
 	bomb := "a: &a [x, x, x, x, x, x, x, x, x]\n"
 	for c := 'b'; c <= 'k'; c++ {
 		bomb += string(c) + ": &" + string(c) + " [" + strings.Repeat("*"+string(c-1)+", ", 8) + "*" + string(c-1) + "]\n"
 	}
 	err := strict.Read("f", []byte(bomb), func(root strict.Value) { root.Any() })
-	if err == nil || !strings.Contains(err.Error(), "anchor or an alias") {
+	if err == nil || !strings.Contains(err.Error(), "expand to more than 4 MiB") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -65,6 +65,7 @@ func LoadMapping(file, trustDomain string) (*Mapping, error) {
 
 func readRule(item strict.Value, trustDomain string) (r rule) {
 	var sample spiffeid.ID // an ID that the rule matches
+	item.NotEmpty("services", "name")
 	item.Fields(strict.Fields{
 		"id": func(v strict.Value) {
 			v.String(&r.id, func(id string) (err error) {

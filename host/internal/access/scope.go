@@ -12,14 +12,15 @@ import (
 
 // The operator roles.
 const (
-	Admin    = "admin"
-	Viewer   = "viewer"
-	Deployer = "deployer"
+	Admin     = "admin"
+	Viewer    = "viewer"
+	Deployer  = "deployer"
+	Evaluator = "evaluator" // may only evaluate flags
 )
 
 const maxScope = 64
 
-// Scope lists a deployer's services: names, or prefixes that end in "*".
+// Scope lists a deployer's or evaluator's services: names, or prefixes that end in "*".
 type Scope []string
 
 // Allows reports whether the scope covers a service. It never covers an invalid
@@ -35,20 +36,28 @@ func (s Scope) Allows(service string) bool {
 
 // check validates the scope of a role.
 func (s Scope) check(role string) error {
-	switch {
-	case role != Deployer && len(s) > 0:
-		return refusal.Field("services", "applies only to the deployer role")
-	case role == Deployer && (len(s) == 0 || len(s) > maxScope):
-		return refusal.Field("services", "must list 1 to %d services for a deployer, got %d", maxScope, len(s))
+	switch scoped := role == Deployer || role == Evaluator; {
+	case !scoped && len(s) > 0:
+		return refusal.Field("services", "applies only to the deployer and evaluator roles")
+	case scoped && (len(s) == 0 || len(s) > maxScope):
+		return refusal.Field("services", "must list 1 to %d services for a deployer or evaluator, got %d", maxScope, len(s))
 	}
 	for i, pattern := range s {
-		name, wild := strings.CutSuffix(pattern, "*")
-		if wild {
-			name += "x"
+		if err := refusal.Check(fmt.Sprintf("services[%d]", i), CheckPattern(pattern)); err != nil {
+			return err
 		}
-		if limits.Service(name) != nil {
-			return refusal.Field(fmt.Sprintf("services[%d]", i), "must be a service name or a prefix that ends in *, got %s", limits.QuoteOrEmpty(pattern))
-		}
+	}
+	return nil
+}
+
+// CheckPattern validates one item of a Scope.
+func CheckPattern(pattern string) error {
+	name, wild := strings.CutSuffix(pattern, "*")
+	if wild {
+		name += "x"
+	}
+	if limits.Service(name) != nil {
+		return fmt.Errorf("must be a service name or a prefix that ends in *, got %s", limits.QuoteOrEmpty(pattern))
 	}
 	return nil
 }

@@ -50,8 +50,8 @@ func checkRequest(req *donav1.CreateApiTokenRequest) error {
 	if err := refusal.Check("name", limits.Name(req.Name)); err != nil {
 		return err
 	}
-	if req.Role != Admin && req.Role != Viewer && req.Role != Deployer {
-		return refusal.Field("role", "must be admin, viewer or deployer, got %s", limits.QuoteOrEmpty(req.Role))
+	if req.Role != Admin && req.Role != Viewer && req.Role != Deployer && req.Role != Evaluator {
+		return refusal.Field("role", "must be admin, viewer, deployer or evaluator, got %s", limits.QuoteOrEmpty(req.Role))
 	}
 	if req.TtlSeconds > maxTTLSeconds {
 		return refusal.Field("ttl_seconds", "must be at most %d (366 days), got %d", maxTTLSeconds, req.TtlSeconds)

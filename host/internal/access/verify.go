@@ -31,8 +31,8 @@ func IsToken(text string) bool { return strings.HasPrefix(text, tokenPrefix) }
 // Verify returns what a bearer credential grants. It calls throttle before it reads
 // the store for an unknown credential, and returns its error.
 //
-// While the store is unavailable, only viewer tokens that are in regular use stay
-// valid, so that monitoring survives the outage.
+// While the store is unavailable, only viewer and evaluator tokens that are in regular
+// use stay valid, so that monitoring and flags survive the outage.
 func (t *Tokens) Verify(ctx context.Context, text string, throttle func() error) (*donav1.ApiToken, error) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(text, tokenPrefix), "_")
 	if !IsToken(text) || !validID(id) {
@@ -51,7 +51,8 @@ func (t *Tokens) Verify(ctx context.Context, text string, throttle func() error)
 	switch {
 	case errors.Is(err, ErrInvalidToken) && cached.token != nil:
 		t.cache.forget(id)
-	case cached.token.GetRole() == Viewer && (errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrForeign)):
+	case (cached.token.GetRole() == Viewer || cached.token.GetRole() == Evaluator) &&
+		(errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrForeign)):
 		token, err = cached.token, nil
 	}
 	if err != nil {

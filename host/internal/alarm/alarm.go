@@ -72,7 +72,8 @@ func (s *Set) Poll(source string, active func() []string) {
 	s.sources[source] = active
 }
 
-func (s *Set) bySource() map[string][]string {
+// BySource returns the texts of all active alarms.
+func (s *Set) BySource() map[string][]string {
 	active, now := map[string][]string{}, time.Now()
 	s.mu.Lock()
 	maps.DeleteFunc(s.raised, func(_ string, e entry) bool { return !e.expires.IsZero() && !now.Before(e.expires) })
@@ -91,7 +92,7 @@ func (s *Set) bySource() map[string][]string {
 // List returns the active alarms, ordered by source. Each source is truncated
 // separately, so that a noisy one cannot hide another.
 func (s *Set) List() (lines []string) {
-	active := s.bySource()
+	active := s.BySource()
 	for _, source := range slices.Sorted(maps.Keys(active)) {
 		texts := active[source]
 		lines = append(lines, texts[:min(len(texts), maxListed)]...)
@@ -109,7 +110,7 @@ func (s *Set) Describe(ch chan<- *prometheus.Desc) { ch <- activeDesc }
 
 // Collect implements prometheus.Collector.
 func (s *Set) Collect(ch chan<- prometheus.Metric) {
-	for source, texts := range s.bySource() {
+	for source, texts := range s.BySource() {
 		ch <- prometheus.MustNewConstMetric(activeDesc, prometheus.GaugeValue, float64(len(texts)), source)
 	}
 }

@@ -7,7 +7,8 @@
 //	                        └─ 2 good of BASIC and EGRESS, where enabled ────┘
 //
 // A failure that is not believed demotes nobody. TARGET denies its routing and nothing
-// else. What is inconclusive, or older than what is known, changes nothing.
+// else. What is inconclusive, or older than what is known, changes nothing. Real traffic
+// acts through [Eject] and [Restore].
 package health
 
 import (
@@ -104,8 +105,12 @@ func good(r check.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s Seen) 
 				return
 			}
 		}
+		if s.AtMs < p.Health.EjectedUntilMs {
+			p.State = ownership.Suspect // eligible for a trial request
+			return
+		}
 	}
-	p.State = ownership.Available
+	p.State, p.Health.EjectedUntilMs = ownership.Available, 0
 	if s.Level == Basic {
 		p.Health.LastError = ""
 	}

@@ -22,6 +22,7 @@ const (
 	Unhealthy = controlplanev1.ProxyStatus_STATE_UNHEALTHY
 	Extracted = controlplanev1.ProxyStatus_STATE_EXTRACTED
 	Expired   = controlplanev1.ProxyStatus_STATE_EXPIRED
+	Disabled  = controlplanev1.ProxyStatus_STATE_DISABLED
 )
 
 // Free reports whether a proxy may get an owner or be extracted, as long as it has
@@ -71,6 +72,15 @@ func Expire(p *statev1.ProxyState, epoch uint64, now int64) {
 	}
 }
 
+// Disable takes a proxy out of use until it is enabled. A holder becomes its owner again;
+// the caller must drain an owned proxy.
+func Disable(p *statev1.ProxyState) {
+	p.State, p.UnhealthyMs, p.LastError, p.DeniedRoutings = Disabled, 0, "", nil
+	if p.Holder != "" {
+		p.Owner, p.Holder, p.HeldEpoch = p.Holder, "", 0
+	}
+}
+
 // Refresh sets a proxy's end, after it was listed again: never earlier than it was,
 // since its owner counts on it. One that has expired begins anew as not yet checked;
 // where a holder may still be using it, that worker owns it again and owes a drain,
@@ -105,7 +115,7 @@ type Finding struct {
 // that is extracted, expired or unknown states says nothing. It is the only way out
 // of NEW.
 func Find(p *statev1.ProxyState, f Finding) bool {
-	if p.State == Extracted || p.State == Expired {
+	if p.State == Extracted || p.State == Expired || p.State == Disabled {
 		return false
 	}
 	switch f.State {

@@ -13,6 +13,10 @@ func (r *Routing) Message() *controlplanev1.Routing {
 		OnUnavailable: r.OnUnavailable,
 		Resolve:       r.Resolve,
 		TargetPolicy:  r.TargetPolicy.Message(),
+		BanStatuses:   r.Ban.Statuses,
+	}
+	if r.Ban.Duration > 0 {
+		m.BanDuration = durationpb.New(r.Ban.Duration)
 	}
 	for _, ref := range r.Upstreams {
 		m.Upstreams = append(m.Upstreams, &controlplanev1.UpstreamRef{Name: ref.Name, Weight: ref.Weight, Priority: ref.Priority})

@@ -2,8 +2,8 @@ package poolconfig
 
 import (
 	"fmt"
-	"math"
 	"slices"
+	"strings"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -51,6 +51,8 @@ type parser struct {
 	config *Config
 	refs   []later        // judged when all upstreams are known
 	ttls   []strict.Value // of each upstream: judged when the allocation is known
+
+	rangePorts int // ports in the ranges read so far
 }
 
 // later is a value that only the whole document shows to be right.
@@ -65,6 +67,7 @@ func (p *parser) document(root strict.Value) {
 	routings := map[string]bool{}
 	root.Fields(strict.Fields{
 		"cluster": func(v strict.Value) {
+			v.NotEmpty("environment")
 			v.Fields(strict.Fields{
 				"id":          func(v strict.Value) { v.String(&c.Cluster.ID, limits.Name) },
 				"environment": func(v strict.Value) { v.String(&c.Cluster.Environment, limits.Name) },
@@ -111,6 +114,7 @@ func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 	}
 	ttl := v
 	var static []listed
+	v.NotEmpty("secretRef")
 	v.Fields(strict.Fields{
 		"name":    func(v strict.Value) { unique(v, &u.Name, taken) },
 		"enabled": func(v strict.Value) { v.Bool(&u.Enabled) },
@@ -124,10 +128,14 @@ func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 		"capacityPerProxy": func(v strict.Value) { v.Uint(&u.CapacityPerProxy, 1, MaxCapacity) },
 		"extractReserve":   func(v strict.Value) { v.Uint(&u.ExtractReserve, 0, MaxReserve) },
 		"ttl":              func(v strict.Value) { ttl = v; v.Duration(&u.TTL, Least, Most) },
-		"labels":           func(v strict.Value) { u.Labels = labels(v) },
+		"labels":           func(v strict.Value) { u.Labels = stringMap(v, limits.Labels, limits.Label) },
 		"allowAddresses":   func(v strict.Value) { u.AllowAddresses = classes(v) },
 		"check":            func(v strict.Value) { check(v, &u.Check) },
+		"shared":           func(v strict.Value) { v.Bool(&u.Shared) },
 	}, "name", "protocol", "source")
+	if u.Shared && u.ExtractReserve > 0 {
+		v.Refuse("cannot combine shared with extractReserve: shared proxies cannot be extracted")
+	}
 	p.ttls = append(p.ttls, ttl)
 	for _, l := range static {
 		if err := l.entry.Check(u.AllowAddresses...); err != nil {
@@ -149,19 +157,6 @@ func classes(v strict.Value) (all []target.Class) {
 		}
 	})
 	return all
-}
-
-func labels(v strict.Value) map[string]string {
-	m := map[string]string{}
-	v.Entries(limits.Labels, func(key string, v strict.Value) {
-		var value string
-		v.String(&value, func(s string) error { return limits.Label(key, s) })
-		m[key] = value
-	})
-	if len(m) == 0 {
-		return nil
-	}
-	return m
 }
 
 func check(v strict.Value, c *Check) {
@@ -203,10 +198,11 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 		OnUnavailable: controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, Resolve: controlplanev1.Resolve_RESOLVE_REMOTE,
 	}
 	var wait *strict.Value
+	v.NotEmpty("match", "targetPolicy", "resolve")
 	v.Fields(strict.Fields{
 		"name":           func(v strict.Value) { unique(v, &r.Name, taken) },
 		"enabled":        func(v strict.Value) { v.Bool(&r.Enabled) },
-		"match":          func(v strict.Value) { r.Match = match(v) },
+		"match":          func(v strict.Value) { r.Match = p.match(v) },
 		"upstreams":      func(v strict.Value) { r.Upstreams = p.upstreamRefs(v) },
 		"strategy":       func(v strict.Value) { v.String(&r.Strategy, limits.Name) },
 		"strategyConfig": func(v strict.Value) { r.StrategyConfig = pluginConfig(v) },
@@ -222,7 +218,8 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 			}
 		},
 		"stickiness":   func(v strict.Value) { r.Stickiness = stickiness(v) },
-		"targetPolicy": func(v strict.Value) { r.TargetPolicy = targetPolicy(v) },
+		"targetPolicy": func(v strict.Value) { r.TargetPolicy = p.targetPolicy(v) },
+		"ban":          func(v strict.Value) { r.Ban = ban(v) },
 		"check": func(v strict.Value) {
 			v.Fields(strict.Fields{"targets": func(v strict.Value) { r.Targets = targets(v) }})
 		},
@@ -264,12 +261,13 @@ func (p *parser) upstreamRefs(v strict.Value) (refs []Ref) {
 	return refs
 }
 
-func match(v strict.Value) (m Match) {
+func (p *parser) match(v strict.Value) (m Match) {
+	v.NotEmpty("hosts", "ports", "clients", "methods")
 	v.Fields(strict.Fields{
-		"hosts":   func(v strict.Value) { m.Hosts = list(v, hostPattern) },
-		"ports":   func(v strict.Value) { m.Ports = numbers(v, MaxMatches, 1, math.MaxUint16) },
+		"hosts":   func(v strict.Value) { m.Hosts = foldedList(v, strings.ToLower, hostPattern) },
+		"ports":   func(v strict.Value) { m.Ports = p.ports(v) },
 		"clients": func(v strict.Value) { m.Clients = list(v, limits.ID) },
-		"methods": func(v strict.Value) { m.Methods = list(v, method) },
+		"methods": func(v strict.Value) { m.Methods = foldedList(v, strings.ToUpper, method) },
 	})
 	return m
 }
@@ -287,11 +285,25 @@ func stickiness(v strict.Value) (s Stickiness) {
 	return s
 }
 
-func targetPolicy(v strict.Value) (t TargetPolicy) {
+func ban(v strict.Value) (b Ban) {
 	v.Fields(strict.Fields{
-		"allowHosts":   func(v strict.Value) { t.AllowHosts = list(v, hostPattern) },
-		"denyHosts":    func(v strict.Value) { t.DenyHosts = list(v, hostPattern) },
-		"allowPorts":   func(v strict.Value) { t.AllowPorts = numbers(v, MaxMatches, 1, math.MaxUint16) },
+		"statuses": func(v strict.Value) {
+			b.Statuses = numbers(v, MaxStatuses, 400, 599)
+			if len(b.Statuses) == 0 || slices.Contains(b.Statuses, 407) {
+				v.Refuse("must list statuses from 400 to 599 other than 407, which always counts as a proxy failure")
+			}
+		},
+		"duration": func(v strict.Value) { v.Duration(&b.Duration, Least, Most) },
+	}, "statuses")
+	return b
+}
+
+func (p *parser) targetPolicy(v strict.Value) (t TargetPolicy) {
+	v.NotEmpty("allowHosts", "denyHosts", "allowPorts", "allowCIDRs", "denyCIDRs")
+	v.Fields(strict.Fields{
+		"allowHosts":   func(v strict.Value) { t.AllowHosts = foldedList(v, strings.ToLower, hostPattern) },
+		"denyHosts":    func(v strict.Value) { t.DenyHosts = foldedList(v, strings.ToLower, hostPattern) },
+		"allowPorts":   func(v strict.Value) { t.AllowPorts = p.ports(v) },
 		"allowCIDRs":   func(v strict.Value) { t.AllowCIDRs = list(v, cidr) },
 		"denyCIDRs":    func(v strict.Value) { t.DenyCIDRs = list(v, cidr) },
 		"allowPrivate": func(v strict.Value) { v.Bool(&t.AllowPrivate) },
@@ -336,11 +348,16 @@ func (p *parser) allocation(v strict.Value) {
 }
 
 // list reads texts that differ.
-func list(v strict.Value, check func(string) error) (all []string) {
+func list(v strict.Value, check func(string) error) []string {
+	return foldedList(v, func(s string) string { return s }, check)
+}
+
+// foldedList is list for case-insensitive values, which fold normalizes.
+func foldedList(v strict.Value, fold func(string) string, check func(string) error) (all []string) {
 	v.Items(MaxMatches, func(_ int, v strict.Value) {
 		var s string
-		v.String(&s, check)
-		if s != "" && slices.Contains(all, s) {
+		v.String(&s, func(s string) error { return check(fold(s)) })
+		if s = fold(s); s != "" && slices.Contains(all, s) {
 			v.Refuse("must be unique, got %s twice", limits.Quote(s))
 			return
 		}

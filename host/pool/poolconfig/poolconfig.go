@@ -82,6 +82,7 @@ type Upstream struct {
 	Labels           map[string]string // of each of its proxies
 	AllowAddresses   []target.Class    // where no proxy is otherwise: loopback, link-local, metadata
 	Check            Check
+	Shared           bool // every worker uses every proxy, with a share of its capacity
 }
 
 // SourceType is where the proxies of an upstream come from.
@@ -94,13 +95,26 @@ const (
 	HTTP   SourceType = "http"   // a list that a server answers with
 )
 
+// SourceMode determines what happens to proxies that a source no longer lists.
+type SourceMode string
+
+// The source modes.
+const (
+	Sync       SourceMode = "sync"       // remove them
+	Accumulate SourceMode = "accumulate" // keep them until their ttl expires
+)
+
+// Syncs reports whether the source's effective mode is Sync. HTTP sources accumulate by
+// default, because some APIs return a fresh batch on every call.
+func (s Source) Syncs() bool { return s.Mode == Sync || s.Mode == "" && s.Type != HTTP }
+
 // Format is how a list is written.
 type Format string
 
 // The formats of lists.
 const (
-	Lines Format = "lines" // one proxy a line
-	JSON  Format = "json"  // an array of strings, each as a line would be
+	Lines Format = "lines" // text or JSON, detected
+	JSON  Format = "json"  // JSON only
 )
 
 // Source of an upstream's proxies.
@@ -111,6 +125,16 @@ type Source struct {
 	URL      string   // http
 	Format   Format
 	Interval time.Duration // between two reads
+	Mode     SourceMode    // empty = the default of the type
+
+	// The layout of a list; see proxylist.Options.
+	Template string
+	Items    string
+	Fields   map[string]string
+	Timezone string // see Zone
+
+	Headers    map[string]string // http; secret references by header name
+	Pagination Pagination        // http
 }
 
 // Check says how the proxies of an upstream are checked.
@@ -136,6 +160,13 @@ type Routing struct {
 	Stickiness     Stickiness
 	TargetPolicy   TargetPolicy
 	Targets        []Target
+	Ban            Ban
+}
+
+// Ban rests a proxy for one routing after certain responses.
+type Ban struct {
+	Statuses []uint32
+	Duration time.Duration // 0 = the gateway's ejection backoff
 }
 
 // Match says which requests a routing is for; an empty list matches any.

@@ -60,6 +60,7 @@ type upstreamDoc struct {
 	Enabled          *bool             `yaml:"enabled,omitempty"`
 	Protocol         string            `yaml:"protocol"`
 	Source           sourceDoc         `yaml:"source"`
+	Shared           bool              `yaml:"shared,omitempty"`
 	SecretRef        string            `yaml:"secretRef,omitempty"`
 	CapacityPerProxy uint32            `yaml:"capacityPerProxy,omitempty"`
 	ExtractReserve   uint32            `yaml:"extractReserve,omitempty"`
@@ -70,12 +71,20 @@ type upstreamDoc struct {
 }
 
 type sourceDoc struct {
-	Type     string    `yaml:"type"`
-	Proxies  *[]string `yaml:"proxies,omitempty"`
-	Path     string    `yaml:"path,omitempty"`
-	URL      string    `yaml:"url,omitempty"`
-	Format   string    `yaml:"format,omitempty"`
-	Interval string    `yaml:"interval,omitempty"`
+	Type     string     `yaml:"type"`
+	Mode     SourceMode `yaml:"mode,omitempty"`
+	Proxies  *[]string  `yaml:"proxies,omitempty"`
+	Path     string     `yaml:"path,omitempty"`
+	URL      string     `yaml:"url,omitempty"`
+	Format   string     `yaml:"format,omitempty"`
+	Interval string     `yaml:"interval,omitempty"`
+
+	Template   string            `yaml:"template,omitempty"`
+	Items      string            `yaml:"items,omitempty"`
+	Fields     map[string]string `yaml:"fields,omitempty"`
+	Timezone   string            `yaml:"timezone,omitempty"`
+	Headers    map[string]string `yaml:"headers,omitempty"`
+	Pagination Pagination        `yaml:"pagination,omitempty"`
 }
 
 type checkDoc struct {
@@ -102,12 +111,18 @@ type routingDoc struct {
 	Resolve        string         `yaml:"resolve,omitempty"`
 	Stickiness     *stickinessDoc `yaml:"stickiness,omitempty"`
 	TargetPolicy   *policyDoc     `yaml:"targetPolicy,omitempty"`
+	Ban            *banDoc        `yaml:"ban,omitempty"`
 	Check          *targetsDoc    `yaml:"check,omitempty"`
+}
+
+type banDoc struct {
+	Statuses []uint32 `yaml:"statuses"`
+	Duration string   `yaml:"duration,omitempty"`
 }
 
 type matchDoc struct {
 	Hosts   []string `yaml:"hosts,omitempty"`
-	Ports   []uint32 `yaml:"ports,omitempty"`
+	Ports   []any    `yaml:"ports,omitempty"`
 	Clients []string `yaml:"clients,omitempty"`
 	Methods []string `yaml:"methods,omitempty"`
 }
@@ -127,7 +142,7 @@ type stickinessDoc struct {
 type policyDoc struct {
 	AllowHosts   []string `yaml:"allowHosts,omitempty"`
 	DenyHosts    []string `yaml:"denyHosts,omitempty"`
-	AllowPorts   []uint32 `yaml:"allowPorts,omitempty"`
+	AllowPorts   []any    `yaml:"allowPorts,omitempty"`
 	AllowCIDRs   []string `yaml:"allowCIDRs,omitempty"`
 	DenyCIDRs    []string `yaml:"denyCIDRs,omitempty"`
 	AllowPrivate bool     `yaml:"allowPrivate,omitempty"`
@@ -154,10 +169,12 @@ func upstreamDocOf(u Upstream) upstreamDoc {
 	d := upstreamDoc{
 		Name: u.Name, Enabled: off(u.Enabled), SecretRef: u.SecretRef, ExtractReserve: u.ExtractReserve,
 		Protocol: word(protocolWords, protocolValues, u.Protocol),
-		TTL:      unless(u.TTL, DefaultTTL), Labels: u.Labels,
+		TTL:      unless(u.TTL, DefaultTTL), Labels: u.Labels, Shared: u.Shared,
 		Source: sourceDoc{
-			Type: string(u.Source.Type), Path: u.Source.Path, URL: u.Source.URL,
+			Type: string(u.Source.Type), Mode: u.Source.Mode, Path: u.Source.Path, URL: u.Source.URL,
 			Interval: unless(u.Source.Interval, DefaultSourceEvery),
+			Template: u.Source.Template, Items: u.Source.Items, Fields: u.Source.Fields, Timezone: u.Source.Timezone,
+			Headers: u.Source.Headers, Pagination: u.Source.Pagination,
 		},
 	}
 	if u.Source.Type == Static {
@@ -191,7 +208,7 @@ func upstreamDocOf(u Upstream) upstreamDoc {
 func routingDocOf(r Routing) routingDoc {
 	d := routingDoc{Name: r.Name, Enabled: off(r.Enabled), StrategyConfig: r.StrategyConfig}
 	if m := r.Match; len(m.Hosts)+len(m.Ports)+len(m.Clients)+len(m.Methods) > 0 {
-		d.Match = &matchDoc{Hosts: m.Hosts, Ports: m.Ports, Clients: m.Clients, Methods: m.Methods}
+		d.Match = &matchDoc{Hosts: m.Hosts, Ports: portsDoc(m.Ports), Clients: m.Clients, Methods: m.Methods}
 	}
 	for _, ref := range r.Upstreams {
 		rd := refDoc{Name: ref.Name, Priority: ref.Priority}
@@ -214,8 +231,10 @@ func routingDocOf(r Routing) routingDoc {
 		d.Stickiness = &stickinessDoc{Mode: word(modeWords, modeValues, s.Mode), TTL: unless(s.TTL, 0), Idle: unless(s.Idle, 0)}
 	}
 	if t := r.TargetPolicy; len(t.AllowHosts)+len(t.DenyHosts)+len(t.AllowPorts)+len(t.AllowCIDRs)+len(t.DenyCIDRs) > 0 || t.AllowPrivate {
-		p := policyDoc(t)
-		d.TargetPolicy = &p
+		d.TargetPolicy = &policyDoc{t.AllowHosts, t.DenyHosts, portsDoc(t.AllowPorts), t.AllowCIDRs, t.DenyCIDRs, t.AllowPrivate}
+	}
+	if len(r.Ban.Statuses) > 0 {
+		d.Ban = &banDoc{r.Ban.Statuses, unless(r.Ban.Duration, 0)}
 	}
 	if len(r.Targets) > 0 {
 		d.Check = &targetsDoc{}

@@ -31,6 +31,7 @@ func source(v strict.Value) (s Source, static []listed) {
 		return func(v strict.Value) { given[key] = v; read(v) }
 	}
 	known := false
+	v.NotEmpty("headers")
 	v.Fields(strict.Fields{
 		"type": func(v strict.Value) {
 			types := []SourceType{Static, File, HTTP}
@@ -38,21 +39,33 @@ func source(v strict.Value) (s Source, static []listed) {
 				s.Type, known = types[i], true
 			}
 		},
+		"mode": func(v strict.Value) {
+			if i := v.Enum(string(Sync), string(Accumulate)); i >= 0 {
+				s.Mode = []SourceMode{Sync, Accumulate}[i]
+			}
+		},
 		"proxies": keep("proxies", func(v strict.Value) { s.Proxies, static = proxies(v) }),
 		"path":    keep("path", func(v strict.Value) { v.String(&s.Path, listPath) }),
 		"url":     keep("url", func(v strict.Value) { v.String(&s.URL, webURL) }),
 		"format": keep("format", func(v strict.Value) {
-			if v.Enum(string(Lines), string(JSON)) == 1 {
+			if v.Enum(string(Lines), string(JSON), "csv", "tsv") == 1 {
 				s.Format = JSON
 			}
 		}),
-		"interval": keep("interval", func(v strict.Value) { v.Duration(&s.Interval, Least, Most) }),
+		"interval":   keep("interval", func(v strict.Value) { v.Duration(&s.Interval, Least, Most) }),
+		"template":   keep("template", func(v strict.Value) { v.String(&s.Template, proxylist.CheckTemplate) }),
+		"items":      keep("items", func(v strict.Value) { v.String(&s.Items, jsonPath) }),
+		"fields":     keep("fields", func(v strict.Value) { s.Fields = sourceFields(v) }),
+		"timezone":   keep("timezone", func(v strict.Value) { v.String(&s.Timezone, timezone) }),
+		"headers":    keep("headers", func(v strict.Value) { s.Headers = sourceHeaders(v) }),
+		"pagination": keep("pagination", func(v strict.Value) { s.Pagination = pagination(v) }),
 	}, "type")
 	if !known {
 		return s, nil
 	}
 	for key, types := range map[string][]SourceType{
 		"proxies": {Static}, "path": {File}, "url": {HTTP}, "format": {File, HTTP}, "interval": {File, HTTP},
+		"template": {File, HTTP}, "items": {File, HTTP}, "fields": {File, HTTP}, "timezone": {File, HTTP}, "headers": {HTTP}, "pagination": {HTTP},
 	} {
 		at, is := given[key]
 		allowed := false
@@ -62,7 +75,7 @@ func source(v strict.Value) (s Source, static []listed) {
 		switch {
 		case is && !allowed:
 			at.Refuse("is not valid for source type %s (only for %s)", s.Type, strings.Join(texts(types), ", "))
-		case !is && allowed && len(types) == 1:
+		case !is && allowed && (key == "proxies" || key == "path" || key == "url"):
 			v.Refuse("type %s requires %s", s.Type, key)
 		}
 	}
@@ -150,7 +163,7 @@ func hostPattern(s string) error {
 	name, wild := strings.CutPrefix(s, "*.")
 	t, err := target.ParseHost(name)
 	if err != nil || t.Host() != name || wild && t.Addr.IsValid() || ingress.CheckHost(s) != nil && t.Name != "" {
-		return fmt.Errorf("must be a lower-case hostname, IP address or *.suffix, got %s", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be a hostname, IP address or *.suffix, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil
 }
@@ -172,7 +185,7 @@ func method(s string) error {
 		ok = s[i] >= 'A' && s[i] <= 'Z' || s[i] == '-'
 	}
 	if !ok {
-		return fmt.Errorf("must be an upper-case HTTP method such as GET or CONNECT, got %s", limits.QuoteOrEmpty(s))
+		return fmt.Errorf("must be an HTTP method such as GET or CONNECT, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"go.uber.org/goleak"
 
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
@@ -107,8 +108,8 @@ func TestBadLines(t *testing.T) {
 		{":p@h:80", "empty username"},
 		{"@h:80", "empty username"},
 		{"h:80::p", "empty username"},
-		{"u%zz:p@h:80", "percent-encoding"},
-		{"u:p%@h:80", "percent-encoding"},
+		{"http://u%zz:p@h:80", "percent-encoding"},
+		{"http://u:p%@h:80", "percent-encoding"},
 		{"u%0a:p@h:80", "control"},
 		{"u:p%00@h:80", "control"},
 		{"u:p%ff@h:80", "UTF-8"},
@@ -186,10 +187,24 @@ func FuzzParse(f *testing.F) {
 	f.Add("u:p@h:80\nh:80:u:p\n[::1]:80\n# c\n\r\nsocks5://u%41:p@h:1", true)
 	f.Add("\ufeffbad\nh:1:u:p@x:2", false)
 	f.Add("marker7marker:marker7marker", true)
+	for _, lists := range layouts {
+		for _, list := range lists {
+			f.Add(list, true)
+		}
+	}
 	f.Fuzz(func(t *testing.T, list string, inline bool) {
 		entries, rejected := Parse(list, Options{Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Inline: inline, Allow: []target.Class{target.Loopback}})
+		decoded, _ := textfile.Decode([]byte(list))
+		list = string(decoded)
 		lines := 1 + strings.Count(list, "\n")
-		if len(entries)+len(rejected) > lines {
+		if jsonStart.MatchString(list) {
+			lines = len(list) // items
+		}
+		most := lines // a line may hold several proxies
+		for _, d := range delimiters {
+			most += strings.Count(list, d)
+		}
+		if len(entries)+len(rejected) > most {
 			t.Fatalf("%d lines made %d entries and %d rejected", lines, len(entries), len(rejected))
 		}
 		for _, e := range entries {
@@ -205,7 +220,7 @@ func FuzzParse(f *testing.F) {
 			if r.Line < 1 || r.Line > lines || r.Reason == "" || len(r.Reason) > 400 {
 				t.Fatalf("rejected %+v", r)
 			}
-			for _, word := range strings.FieldsFunc(strings.Split(list, "\n")[r.Line-1], func(r rune) bool { return strings.ContainsRune(":@/ ", r) }) {
+			for _, word := range strings.FieldsFunc(list, func(r rune) bool { return strings.ContainsRune(":@/ \n\t,;|\"", r) }) {
 				if _, err := netip.ParseAddr(word); err == nil {
 					continue // which a reason may have
 				}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Bounds of a file of tokens.
@@ -129,14 +130,17 @@ func (t *Tokens) read(info os.FileInfo) error {
 // parseTokens reads lines of name:sha256-hex; comments and blank lines are nothing.
 // The errors, all of them, name lines and quote nothing.
 func parseTokens(text []byte) (all []token, err error) {
+	if text, err = textfile.Decode(text); err != nil {
+		return nil, err
+	}
 	var wrong []error
 	names, digests := map[string]int{}, map[[sha256.Size]byte]int{}
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		refuse := func(format string, args ...any) {
 			wrong = append(wrong, fmt.Errorf("line %d: %s", i+1, fmt.Sprintf(format, args...)))
 		}
-		s := strings.TrimSuffix(string(line), "\r")
-		if s == "" || strings.HasPrefix(s, "#") {
+		s := textfile.StripComment(string(line))
+		if s == "" {
 			continue
 		}
 		name, digits, ok := strings.Cut(s, ":")

@@ -36,8 +36,8 @@ func TestTokenFiles(t *testing.T) {
 		{"long", good + "0", 0o600, "line 1: must be"},
 		{"no name", good[3:], 0o600, "line 1: must be"},
 		{"bad name", "a b:" + digest(annToken), 0o600, "line 1: must be"},
-		{"blank", good + " ", 0o600, "line 1: must be"},
-		{"indented", " " + good, 0o600, "line 1: must be"},
+		{"blank", good + " ", 0o600, ""},
+		{"indented", " " + good, 0o600, ""},
 		{"twice", good + "\n#\nann:" + digest(bobToken), 0o600, "line 3: duplicates the name on line 1"},
 		{"shared", good + "\nbob:" + digest(annToken), 0o600, "line 2: duplicates the token on line 1"},
 		{"all at once", "x\n" + good + "\ny", 0o600, "line 3: must be"},
@@ -134,4 +134,11 @@ func FuzzParseTokens(f *testing.F) {
 			seen[k.name] = true
 		}
 	})
+}
+
+func TestTokensIgnoreWhitespaceAndComments(t *testing.T) {
+	all, err := parseTokens([]byte("\ufeffcrawler:" + strings.Repeat("a", 64) + " \r\n  \rreports:" + strings.Repeat("b", 64) + " # nightly"))
+	if err != nil || len(all) != 2 || all[0].name != "crawler" || all[0].digest[31] != 0xaa || all[1].name != "reports" || all[1].digest[31] != 0xbb {
+		t.Errorf("%v, %v", all, err)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // maxFile is more than any credential; a file above it is another file.
@@ -45,6 +46,22 @@ func (r *Resolver) Resolve(ref string) (Credential, error) {
 	return c, nil
 }
 
+// Header returns a secret that holds the value of an HTTP header, such as "Bearer TOKEN".
+func (r *Resolver) Header(ref string) (string, error) {
+	parsed, err := ParseRef(ref)
+	if err != nil {
+		return "", err
+	}
+	text, err := r.text(parsed)
+	if err != nil {
+		return "", fmt.Errorf("secret %s %w", parsed, err)
+	}
+	if text = textfile.Trim(text); text == "" || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return "", fmt.Errorf("secret %s must contain a single line with the header's value", parsed)
+	}
+	return text, nil
+}
+
 func (r *Resolver) text(ref Ref) (string, error) {
 	if ref.Env != "" {
 		text, ok := r.lookup(ref.Env)
@@ -57,6 +74,9 @@ func (r *Resolver) text(ref Ref) (string, error) {
 		return "", errors.New("requires a secrets directory on this host; set pool.secrets_dir")
 	}
 	text, err := ReadPrivate(r.dir, ref.File, maxFile)
+	if err == nil {
+		text, err = textfile.Decode(text)
+	}
 	return string(text), err
 }
 
@@ -118,7 +138,7 @@ func reasonOf(err error) error {
 
 // ParseCredential reads username:password, one line; the first colon parts them.
 func ParseCredential(text string) (Credential, error) {
-	line := strings.TrimRight(text, "\r\n")
+	line := textfile.TrimBlankLines(text)
 	username, password, ok := strings.Cut(line, ":")
 	if !ok || strings.ContainsAny(line, "\r\n") {
 		return Credential{}, errors.New("must contain a single username:password line")

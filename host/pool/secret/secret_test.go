@@ -290,3 +290,15 @@ func FuzzParseCredential(f *testing.F) {
 		}
 	})
 }
+
+func TestSecretFilesAreDecoded(t *testing.T) {
+	dir := t.TempDir()
+	for _, text := range []string{"\ufeffu:p\r\n \r\n", "\xff\xfeu\x00:\x00p\x00\r\x00\n\x00"} {
+		if err := os.WriteFile(filepath.Join(dir, "s"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if c, err := NewResolver(dir, nil).Resolve("file:s"); c.Username() != "u" || c.Password() != "p" {
+			t.Errorf("%q: %q, %q, %v", text, c.Username(), c.Password(), err)
+		}
+	}
+}

@@ -1,21 +1,28 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"syscall"
 	"time"
 
+	"github.com/dodona-project/dodona/sdk/shared/units"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
-const maxRedirects = 3
+const (
+	maxRedirects = 3
+	maxRetries   = 3 // of a rate-limited page
+)
 
 // NewClient returns a client for http sources. It follows few redirects, and
 // none to another host or from https to http; it uses no proxy of the environment;
@@ -53,36 +60,78 @@ func NewClient() *http.Client {
 	}
 }
 
-// fetch asks the server for the list. same says that it is the one that was read
-// last.
-func (r *reader) fetch(ctx context.Context) (text []byte, etag string, same bool, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.source.URL, nil)
+// headers resolves the secrets for every read, so that they can be rotated.
+func (r *reader) headers() (http.Header, error) {
+	header := http.Header{"Accept": {"text/plain, application/json;q=0.9, */*;q=0.1"}}
+	for _, name := range slices.Sorted(maps.Keys(r.source.Headers)) {
+		if r.secrets == nil {
+			return nil, errors.New("source.headers requires a secret resolver")
+		}
+		value, err := r.secrets.Header(r.source.Headers[name])
+		if err != nil {
+			return nil, fmt.Errorf("source.headers.%s: %w", name, err)
+		}
+		header.Set(name, value)
+	}
+	return header, nil
+}
+
+type response struct {
+	url    *url.URL // after redirects
+	status int
+	header http.Header
+	body   []byte // only with status 200
+}
+
+// fetchPage waits out a rate limit if retry is set. Starting again at the first page
+// would reach the same limit in every read.
+func (r *reader) fetchPage(ctx context.Context, at *url.URL, header http.Header, limit int, retry bool) (*response, error) {
+	for attempt := 0; ; attempt++ {
+		reply, err := r.fetch(ctx, at, header, limit)
+		if err != nil || reply.status != http.StatusTooManyRequests || !retry || attempt == maxRetries {
+			return reply, err
+		}
+		wait, err := units.Duration(reply.header.Get("Retry-After") + "s")
+		if err != nil {
+			wait = 10 * time.Second << attempt
+		}
+		select {
+		case <-ctx.Done():
+			return reply, nil
+		case <-time.After(wait):
+		}
+	}
+}
+
+// fetch requests one page of at most limit bytes.
+func (r *reader) fetch(ctx context.Context, at *url.URL, header http.Header, limit int) (*response, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.timeout, timeout))
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 	if err != nil {
-		return nil, "", false, errors.New("invalid list URL")
+		return nil, errors.New("invalid list URL")
 	}
-	request.Header.Set("Accept", "text/plain, application/json;q=0.9, */*;q=0.1")
-	if r.etag != "" && r.last != nil {
-		request.Header.Set("If-None-Match", r.etag)
-	}
+	request.Header = header.Clone()
 	answer, err := r.client.Do(request)
 	if err != nil {
-		return nil, "", false, fmt.Errorf("cannot fetch the list: %w", reasonOf(err))
+		return nil, fmt.Errorf("cannot fetch the list: %w", reasonOf(err))
 	}
 	defer func() { _ = answer.Body.Close() }()
+	reply := &response{url: cmp.Or(answer.Request, request).URL, status: answer.StatusCode, header: answer.Header}
 	switch {
-	case answer.StatusCode == http.StatusNotModified && r.etag != "" && r.last != nil:
-		return nil, r.etag, true, nil
-	case answer.StatusCode != http.StatusOK:
-		return nil, "", false, fmt.Errorf("the list server returned status %d", answer.StatusCode)
+	case reply.status == http.StatusNotModified && r.etag != "" && header.Get("If-None-Match") == r.etag:
+		return nil, errNotModified
+	case reply.status != http.StatusOK:
+		return reply, nil
 	}
-	text, err = io.ReadAll(io.LimitReader(answer.Body, MaxBytes+1))
+	reply.body, err = io.ReadAll(io.LimitReader(answer.Body, int64(limit)+1))
 	switch {
 	case err != nil:
-		return nil, "", false, fmt.Errorf("the list response is truncated: %w", reasonOf(err))
-	case len(text) > MaxBytes:
-		return nil, "", false, fmt.Errorf("the list exceeds %d bytes", MaxBytes)
+		return nil, fmt.Errorf("the list response is truncated: %w", reasonOf(err))
+	case len(reply.body) > limit:
+		return nil, fmt.Errorf("the list exceeds %d bytes", MaxBytes)
 	}
-	return text, answer.Header.Get("ETag"), false, nil
+	return reply, nil
 }
 
 // reasonOf leaves out the URL, which may hold a token.

@@ -104,7 +104,7 @@ func (k *Keeper) Keep(c *poolconfig.Config) {
 	for name, u := range want {
 		l := &loop{
 			upstream: u, again: make(chan struct{}, 1), stop: func() {}, status: Status{Upstream: name}, list: lists[name],
-			reader: reader{source: u.Source, dir: k.o.Dir, client: k.o.Client, list: proxylist.Options{
+			reader: reader{source: u.Source, dir: k.o.Dir, client: k.o.Client, secrets: k.o.Secrets, timeout: k.o.Timeout, list: proxylist.Options{
 				Protocol: u.Protocol, Inline: u.Source.Type != poolconfig.Static, Allow: u.AllowAddresses,
 			}},
 		}
@@ -183,7 +183,7 @@ func (k *Keeper) run(ctx context.Context, l *loop) {
 }
 
 func (k *Keeper) read(ctx context.Context, l *loop) {
-	within, cancel := context.WithTimeout(ctx, k.o.Timeout)
+	within, cancel := context.WithTimeout(ctx, readTimeouts*k.o.Timeout)
 	defer cancel()
 	now := k.o.Now()
 	list, err := l.reader.read(within, now)

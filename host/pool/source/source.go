@@ -12,13 +12,11 @@ package source
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"slices"
 	"time"
-	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
@@ -27,9 +25,10 @@ import (
 
 // Bounds of a read.
 const (
-	MaxBytes    = 16 << 20
-	MaxRejected = 100 // that a list keeps; Dropped counts the others
-	timeout     = 30 * time.Second
+	MaxBytes     = 16 << 20
+	MaxRejected  = 100 // that a list keeps; Dropped counts the others
+	timeout      = 30 * time.Second
+	readTimeouts = 10 // a read of several pages may take this many request timeouts
 )
 
 // List is what a source had when it was read last. Nobody changes it.
@@ -44,25 +43,28 @@ type List struct {
 type Options struct {
 	Dir     string              // of file sources; empty: there are none
 	Client  *http.Client        // of http sources; nil = NewClient()
-	Timeout time.Duration       // of one read; 0 = 30 s
+	Timeout time.Duration       // of one request; 0 = 30 s
 	Now     func() time.Time    // nil = time.Now
 	Report  func(Status)        // of reads that fail and of those that work again; may be nil
 	Changed func(string, *List) // an upstream's list was read; from that source's goroutine
+	Secrets *secret.Resolver    // for the request headers of http sources
 }
 
 // reader reads one source.
 type reader struct {
-	source poolconfig.Source
-	list   proxylist.Options
-	dir    string
-	client *http.Client
-	etag   string // of last
-	last   *List  // nil before the first good read
+	source  poolconfig.Source
+	list    proxylist.Options
+	dir     string
+	client  *http.Client
+	secrets *secret.Resolver
+	timeout time.Duration // of one request; 0 = the default
+	etag    string        // of last
+	last    *List         // nil before the first good read
 }
 
 // errNone is a list without a proxy. It is a failure: servers of lists answer so
 // when they have a trouble of their own.
-var errNone = errors.New("has no usable proxy; keeping the last good list (to stop using its proxies, disable the upstream)")
+var errNone = errors.New("has no usable proxy")
 
 // read reads the source once. The error holds nothing of the list, and nothing of
 // an URL, which may hold a token.
@@ -70,61 +72,69 @@ func (r *reader) read(ctx context.Context, now time.Time) (*List, error) {
 	list, etag, err := r.once(ctx, now)
 	if err == nil {
 		r.last, r.etag = list, etag
+	} else if errors.Is(err, errNone) && r.last != nil {
+		err = fmt.Errorf("%w; keeping the last good list (to stop using its proxies, disable the upstream)", err)
 	}
 	return list, err
 }
 
 func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag string, err error) {
-	var text []byte
-	switch r.source.Type {
-	case poolconfig.Static:
-		list, err = r.take(r.source.Proxies, now)
+	if r.source.Type == poolconfig.Static {
+		entries, rejected := proxylist.ParseAll(r.source.Proxies, r.list)
+		list, err = r.take(entries, rejected, now)
 		return list, "", err
-	case poolconfig.File:
-		if r.dir == "" {
-			return nil, "", errors.New("file sources require a lists directory on this host; set pool.lists_dir")
-		}
-		if text, err = secret.ReadBelow(r.dir, r.source.Path, MaxBytes); err != nil {
-			return nil, "", fmt.Errorf("the list %w", err)
-		}
-	case poolconfig.HTTP:
-		var same bool
-		if text, etag, same, err = r.fetch(ctx); err != nil {
-			return nil, "", err
-		}
-		if same {
-			again := *r.last
-			again.Read = now
-			return &again, etag, nil
-		}
 	}
-	lines, err := r.lines(text)
+	parsed, err := r.parser(now)
 	if err != nil {
 		return nil, "", err
 	}
-	list, err = r.take(lines, now)
+	if r.source.Type == poolconfig.File {
+		err = r.readFile(parsed)
+	} else {
+		etag, err = r.download(ctx, parsed)
+	}
+	if errors.Is(err, errNotModified) {
+		again := *r.last
+		again.Read = now
+		return &again, r.etag, nil
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	if slices.ContainsFunc(parsed.Entries, func(e proxylist.Entry) bool { return !e.Expires.IsZero() }) {
+		etag = "" // the same response gives another list later
+	}
+	list, err = r.take(parsed.Entries, parsed.Rejected, now)
 	return list, etag, err
 }
 
-// lines takes a list apart by its format.
-func (r *reader) lines(text []byte) ([]string, error) {
-	if !utf8.Valid(text) && r.source.Format == poolconfig.JSON {
-		return nil, errors.New("the list is not valid UTF-8")
+func (r *reader) parser(now time.Time) (*proxylist.Reader, error) {
+	o, s := r.list, r.source
+	zone, err := s.Zone()
+	if err != nil {
+		return nil, fmt.Errorf("source.timezone %w", err)
 	}
-	body := strings.TrimPrefix(string(text), "\ufeff")
-	if r.source.Format == poolconfig.JSON {
-		var lines []string
-		if err := json.Unmarshal([]byte(body), &lines); err != nil || lines == nil {
-			return nil, errors.New("the list is not a JSON array of strings")
-		}
-		return lines, nil
-	}
-	return strings.Split(strings.TrimSuffix(body, "\n"), "\n"), nil
+	o.JSON, o.Template, o.Items, o.Fields = s.Format == poolconfig.JSON, s.Template, s.Items, s.Fields
+	o.Zone, o.Now = zone, now
+	return proxylist.NewReader(o)
 }
 
-func (r *reader) take(lines []string, now time.Time) (*List, error) {
-	list := &List{Read: now}
-	list.Entries, list.Rejected = proxylist.ParseAll(lines, r.list)
+func (r *reader) readFile(list *proxylist.Reader) error {
+	if r.dir == "" {
+		return errors.New("file sources require a lists directory on this host; set pool.lists_dir")
+	}
+	text, err := secret.ReadBelow(r.dir, r.source.Path, MaxBytes)
+	if err == nil {
+		_, err = list.Add(text)
+	}
+	if err != nil {
+		return fmt.Errorf("the list %w", err)
+	}
+	return nil
+}
+
+func (r *reader) take(entries []proxylist.Entry, rejected []proxylist.Rejected, now time.Time) (*List, error) {
+	list := &List{Entries: entries, Rejected: rejected, Read: now}
 	if more := len(list.Rejected) - MaxRejected; more > 0 {
 		list.Rejected, list.Dropped = list.Rejected[:MaxRejected:MaxRejected], more
 	}

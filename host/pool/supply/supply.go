@@ -24,7 +24,9 @@ import (
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/host/pool/source"
+	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Pool is what is supplied; *pool.Pool is one.
@@ -53,6 +55,7 @@ type Supplier struct {
 	log    hclog.Logger
 
 	settling sync.Mutex // one at a time: before is what the last one left
+	taking   sync.Mutex // keeps a retry from applying an older list after a newer one
 
 	mu     sync.Mutex
 	config *poolconfig.Config // that is followed; nil before there is one
@@ -60,6 +63,9 @@ type Supplier struct {
 	wrong  map[string]string  // problem by reference, and by upstream
 	listed map[string]time.Time
 	failed map[string]bool // upstreams whose list the pool has not taken
+
+	synced   map[string][]string // by upstream: the proxy IDs that it was last pruned to
+	rejected map[string][]string // by upstream: the rejected lines last logged
 }
 
 // held is a credential and which version of its reference it is.
@@ -78,6 +84,8 @@ func New(p Pool, o Options) *Supplier {
 	}
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
+	s.synced, s.rejected = map[string][]string{}, map[string][]string{}
+	o.Sources.Secrets = o.Resolver
 	o.Sources.Report = func(st source.Status) {
 		if st.Problem != "" {
 			s.log.Warn("cannot read proxy source; keeping the last good list", "upstream", st.Upstream, "problem", st.Problem, "since", st.Since.UTC().Format(time.RFC3339))
@@ -122,7 +130,7 @@ func (s *Supplier) Problems() (all []string) {
 // Run supplies until the context ends. It returns nil: what fails now is tried again.
 func (s *Supplier) Run(ctx context.Context) error {
 	o := s.o.Sources
-	o.Changed = func(upstream string, list *source.List) { s.take(ctx, upstream, list) }
+	o.Changed = func(upstream string, _ *source.List) { s.take(ctx, upstream) }
 	keeper := source.NewKeeper(o)
 	s.mu.Lock()
 	s.keeper = keeper
@@ -140,7 +148,7 @@ func (s *Supplier) Run(ctx context.Context) error {
 			s.resolve(ctx)
 			resolved = now
 		}
-		s.listAgain(ctx, keeper)
+		s.listAgain(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -190,6 +198,9 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 	})
 	maps.DeleteFunc(s.wrong, func(name string, _ string) bool { return !upstreams[name] && !refs[name] })
 	maps.DeleteFunc(s.listed, func(name string, _ time.Time) bool { return !upstreams[name] })
+	for _, m := range []map[string][]string{s.synced, s.rejected} {
+		maps.DeleteFunc(m, func(name string, _ []string) bool { return !upstreams[name] })
+	}
 	maps.DeleteFunc(s.failed, func(name string, _ bool) bool { return !upstreams[name] })
 }
 
@@ -277,6 +288,9 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 				lists[h.upstream]++
 			}
 		}
+		if password := h.credential.Password(); h.upstream == "" && h.digest != before[ref].digest && textfile.Trim(password) != password {
+			s.log.Warn("password starts or ends with whitespace, which is sent as part of it", "secret", ref)
+		}
 		s.held[ref] = h
 	}
 	for name, n := range lists {
@@ -287,11 +301,13 @@ func (s *Supplier) settle(ctx context.Context, found map[string]held) bool {
 
 // take has the pool take a list: the credentials first, so that a proxy is never
 // without.
-func (s *Supplier) take(ctx context.Context, upstream string, list *source.List) {
+func (s *Supplier) take(ctx context.Context, upstream string) {
+	s.taking.Lock()
+	defer s.taking.Unlock()
 	s.mu.Lock()
-	c := s.config
+	c, list := s.config, s.keeper.List(upstream)
 	s.mu.Unlock()
-	if c == nil {
+	if c == nil || list == nil {
 		return
 	}
 	u, ok := c.Upstream(upstream)
@@ -301,19 +317,26 @@ func (s *Supplier) take(ctx context.Context, upstream string, list *source.List)
 	s.mu.Lock()
 	delete(s.wrong, upstream)
 	s.mu.Unlock()
-	if n := len(list.Rejected); n > 0 {
-		s.log.Warn("skipped invalid lines in a proxy list", "upstream", upstream, "lines", n+list.Dropped, "first", fmt.Sprint(list.Rejected[:min(n, 10)]))
-	}
-	listed, found := s.entries(u, list.Entries)
-	done := s.settle(ctx, found)
-	if done {
-		_, _, err := s.pool.List(ctx, upstream, listed, 0, nil)
-		if done = err == nil; !done {
-			s.complain(ctx, "list the proxies of "+upstream, err)
+	s.logRejected(upstream, list)
+	ids, err := s.proxyIDs(ctx, u, list.Entries)
+	done := false
+	if err == nil {
+		if listed, found := s.entries(u, list.Entries, ids); s.settle(ctx, found) {
+			_, _, err = s.pool.List(ctx, upstream, listed, 0, nil)
+			if err == nil || refusal.Is(err, refusal.Exhausted) { // pruning makes space for the retry
+				err = cmp.Or(err, s.prune(ctx, u, listed))
+			}
+			done = err == nil
 		}
+	}
+	if err != nil {
+		s.complain(ctx, "list the proxies of "+upstream, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if refusal.Is(err, refusal.Exhausted) {
+		s.wrong[upstream] = err.Error()
+	}
 	s.failed[upstream] = !done
 	if done {
 		s.listed[upstream] = time.Now()
@@ -325,21 +348,24 @@ func (s *Supplier) take(ctx context.Context, upstream string, list *source.List)
 
 const noKey = "this host has no credential digest key"
 
+func protocolOf(u *poolconfig.Upstream, e proxylist.Entry) controlplanev1.Proxy_Protocol {
+	return cmp.Or(e.Protocol, u.Protocol)
+}
+
 // entries are the proxies of a list as the pool knows them, and their credentials.
-func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry) (listed []pool.Listed, found map[string]held) {
+func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry, ids []string) (listed []pool.Listed, found map[string]held) {
 	found = map[string]held{}
 	dropped := 0
-	for _, e := range all {
-		l := pool.Listed{Protocol: e.Protocol, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef}
-		if l.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED {
-			l.Protocol = u.Protocol
+	for i, e := range all {
+		l := pool.Listed{
+			ID: ids[i], Protocol: protocolOf(u, e), Host: e.Host, Port: e.Port, SecretRef: u.SecretRef,
+			FromSource: true, Expires: e.Expires, Labels: new(e.Labels()),
 		}
 		if !e.Credential.IsZero() {
 			if s.o.Key.IsZero() {
 				dropped++
 				continue
 			}
-			l.ID = s.o.Key.ProxyID(u.Name, l.Protocol.String(), e.Host, e.Port, e.Credential.Username())
 			l.SecretRef = pool.InlineRef(u.Name, l.ID)
 			found[l.SecretRef] = held{credential: e.Credential, digest: s.o.Key.Digest(e.Credential), upstream: u.Name, seen: time.Now()}
 		}
@@ -355,7 +381,7 @@ func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry) (liste
 
 // listAgain lists what the pool did not take, and what stands in the configuration,
 // before it ends: that is never read again.
-func (s *Supplier) listAgain(ctx context.Context, keeper *source.Keeper) {
+func (s *Supplier) listAgain(ctx context.Context) {
 	s.mu.Lock()
 	c := s.config
 	var due []string
@@ -369,8 +395,6 @@ func (s *Supplier) listAgain(ctx context.Context, keeper *source.Keeper) {
 	}
 	s.mu.Unlock()
 	for _, name := range due {
-		if list := keeper.List(name); list != nil {
-			s.take(ctx, name, list)
-		}
+		s.take(ctx, name)
 	}
 }

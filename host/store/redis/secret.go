@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // maxSecret is more than any password; a file above it is another file.
@@ -39,7 +39,7 @@ func readSecret(key, name string) (string, error) {
 	if err != nil {
 		return "", refuse("%w", err)
 	}
-	secret := strings.TrimRight(string(text), "\r\n")
+	secret := textfile.TrimBlankLines(string(text))
 	if secret == "" || strings.ContainsAny(secret, "\r\n\x00") {
 		return "", refuse("%s must contain exactly one line with the password", name)
 	}
@@ -61,7 +61,7 @@ func (t *Target) tls() (*tls.Config, error) {
 	if t.CAFile == "" {
 		return c, nil
 	}
-	text, err := os.ReadFile(t.CAFile)
+	text, err := textfile.Read(t.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.ca_file: %w", err)
 	}
@@ -83,8 +83,7 @@ func (t *Target) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificat
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.key_file: %w", err)
 	}
-	const bom = "\ufeff"
-	pair, err := tls.X509KeyPair(bytes.TrimPrefix(cert, []byte(bom)), bytes.TrimPrefix(key, []byte(bom)))
+	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.cert_file: cannot use %s with the key %s: %w", t.CertFile, t.KeyFile, err)
 	}

@@ -407,6 +407,65 @@ func (Proxy_Protocol) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11, 0}
 }
 
+// The conclusion of the worker's outlier detection.
+type Outcome_Verdict int32
+
+const (
+	Outcome_VERDICT_UNSPECIFIED  Outcome_Verdict = 0 // an ordinary success, or a worker without outlier detection
+	Outcome_VERDICT_INCONCLUSIVE Outcome_Verdict = 1 // the target may be at fault
+	Outcome_VERDICT_PROXY        Outcome_Verdict = 2 // the proxy is at fault, but is not ejected
+	Outcome_VERDICT_EJECTED      Outcome_Verdict = 3
+	Outcome_VERDICT_BANNED       Outcome_Verdict = 4 // for this routing only
+	Outcome_VERDICT_RESTORED     Outcome_Verdict = 5 // a trial request through an ejected proxy succeeded
+)
+
+// Enum value maps for Outcome_Verdict.
+var (
+	Outcome_Verdict_name = map[int32]string{
+		0: "VERDICT_UNSPECIFIED",
+		1: "VERDICT_INCONCLUSIVE",
+		2: "VERDICT_PROXY",
+		3: "VERDICT_EJECTED",
+		4: "VERDICT_BANNED",
+		5: "VERDICT_RESTORED",
+	}
+	Outcome_Verdict_value = map[string]int32{
+		"VERDICT_UNSPECIFIED":  0,
+		"VERDICT_INCONCLUSIVE": 1,
+		"VERDICT_PROXY":        2,
+		"VERDICT_EJECTED":      3,
+		"VERDICT_BANNED":       4,
+		"VERDICT_RESTORED":     5,
+	}
+)
+
+func (x Outcome_Verdict) Enum() *Outcome_Verdict {
+	p := new(Outcome_Verdict)
+	*p = x
+	return p
+}
+
+func (x Outcome_Verdict) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Outcome_Verdict) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
+}
+
+func (Outcome_Verdict) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
+}
+
+func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Outcome_Verdict.Descriptor instead.
+func (Outcome_Verdict) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20, 0}
+}
+
 type Outcome_Stage int32
 
 const (
@@ -446,11 +505,11 @@ func (x Outcome_Stage) String() string {
 }
 
 func (Outcome_Stage) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
 }
 
 func (Outcome_Stage) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
 }
 
 func (x Outcome_Stage) Number() protoreflect.EnumNumber {
@@ -459,7 +518,7 @@ func (x Outcome_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Stage.Descriptor instead.
 func (Outcome_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20, 1}
 }
 
 type HealthObservation_Result int32
@@ -498,11 +557,11 @@ func (x HealthObservation_Result) String() string {
 }
 
 func (HealthObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
 }
 
 func (HealthObservation_Result) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
 }
 
 func (x HealthObservation_Result) Number() protoreflect.EnumNumber {
@@ -524,6 +583,7 @@ const (
 	ProxyStatus_STATE_UNHEALTHY   ProxyStatus_State = 4
 	ProxyStatus_STATE_EXTRACTED   ProxyStatus_State = 5
 	ProxyStatus_STATE_EXPIRED     ProxyStatus_State = 6
+	ProxyStatus_STATE_DISABLED    ProxyStatus_State = 7
 )
 
 // Enum value maps for ProxyStatus_State.
@@ -536,6 +596,7 @@ var (
 		4: "STATE_UNHEALTHY",
 		5: "STATE_EXTRACTED",
 		6: "STATE_EXPIRED",
+		7: "STATE_DISABLED",
 	}
 	ProxyStatus_State_value = map[string]int32{
 		"STATE_UNSPECIFIED": 0,
@@ -545,6 +606,7 @@ var (
 		"STATE_UNHEALTHY":   4,
 		"STATE_EXTRACTED":   5,
 		"STATE_EXPIRED":     6,
+		"STATE_DISABLED":    7,
 	}
 )
 
@@ -559,11 +621,11 @@ func (x ProxyStatus_State) String() string {
 }
 
 func (ProxyStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
 }
 
 func (ProxyStatus_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
 }
 
 func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
@@ -573,6 +635,58 @@ func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
 // Deprecated: Use ProxyStatus_State.Descriptor instead.
 func (ProxyStatus_State) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44, 0}
+}
+
+type UpdateProxyRequest_Action int32
+
+const (
+	UpdateProxyRequest_ACTION_UNSPECIFIED UpdateProxyRequest_Action = 0 // rejected
+	UpdateProxyRequest_ACTION_DISABLE     UpdateProxyRequest_Action = 1
+	UpdateProxyRequest_ACTION_ENABLE      UpdateProxyRequest_Action = 2
+	UpdateProxyRequest_ACTION_REMOVE      UpdateProxyRequest_Action = 3
+)
+
+// Enum value maps for UpdateProxyRequest_Action.
+var (
+	UpdateProxyRequest_Action_name = map[int32]string{
+		0: "ACTION_UNSPECIFIED",
+		1: "ACTION_DISABLE",
+		2: "ACTION_ENABLE",
+		3: "ACTION_REMOVE",
+	}
+	UpdateProxyRequest_Action_value = map[string]int32{
+		"ACTION_UNSPECIFIED": 0,
+		"ACTION_DISABLE":     1,
+		"ACTION_ENABLE":      2,
+		"ACTION_REMOVE":      3,
+	}
+)
+
+func (x UpdateProxyRequest_Action) Enum() *UpdateProxyRequest_Action {
+	p := new(UpdateProxyRequest_Action)
+	*p = x
+	return p
+}
+
+func (x UpdateProxyRequest_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UpdateProxyRequest_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[11].Descriptor()
+}
+
+func (UpdateProxyRequest_Action) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[11]
+}
+
+func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UpdateProxyRequest_Action.Descriptor instead.
+func (UpdateProxyRequest_Action) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type DrainTicket_State int32
@@ -614,11 +728,11 @@ func (x DrainTicket_State) String() string {
 }
 
 func (DrainTicket_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
 }
 
 func (DrainTicket_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
 }
 
 func (x DrainTicket_State) Number() protoreflect.EnumNumber {
@@ -627,7 +741,7 @@ func (x DrainTicket_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DrainTicket_State.Descriptor instead.
 func (DrainTicket_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type RegisterWorkerRequest struct {
@@ -839,6 +953,7 @@ type WatchSnapshotsRequest struct {
 	LastChecksum       []byte                 `protobuf:"bytes,4,opt,name=last_checksum,json=lastChecksum,proto3" json:"last_checksum,omitempty"`
 	LastOwnershipEpoch uint64                 `protobuf:"varint,5,opt,name=last_ownership_epoch,json=lastOwnershipEpoch,proto3" json:"last_ownership_epoch,omitempty"`
 	AcceptDelta        bool                   `protobuf:"varint,6,opt,name=accept_delta,json=acceptDelta,proto3" json:"accept_delta,omitempty"`
+	AcceptBans         bool                   `protobuf:"varint,7,opt,name=accept_bans,json=acceptBans,proto3" json:"accept_bans,omitempty"` // the worker's checksum covers Routing.ban_statuses and ban_duration
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -911,6 +1026,13 @@ func (x *WatchSnapshotsRequest) GetLastOwnershipEpoch() uint64 {
 func (x *WatchSnapshotsRequest) GetAcceptDelta() bool {
 	if x != nil {
 		return x.AcceptDelta
+	}
+	return false
+}
+
+func (x *WatchSnapshotsRequest) GetAcceptBans() bool {
+	if x != nil {
+		return x.AcceptBans
 	}
 	return false
 }
@@ -1004,7 +1126,7 @@ type WorkerSnapshot struct {
 	GeneratedAt    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=generated_at,json=generatedAt,proto3" json:"generated_at,omitempty"`
 	ValidUntil     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=valid_until,json=validUntil,proto3" json:"valid_until,omitempty"`
 	Routings       []*Routing             `protobuf:"bytes,5,rep,name=routings,proto3" json:"routings,omitempty"`       // ordered, first match wins
-	Proxies        []*Proxy               `protobuf:"bytes,6,rep,name=proxies,proto3" json:"proxies,omitempty"`         // owned by this worker only
+	Proxies        []*Proxy               `protobuf:"bytes,6,rep,name=proxies,proto3" json:"proxies,omitempty"`         // owned by this worker, or in a shared upstream
 	Credentials    []*Credential          `protobuf:"bytes,7,rep,name=credentials,proto3" json:"credentials,omitempty"` // one per (secret_ref, credential_version)
 	Checksum       []byte                 `protobuf:"bytes,8,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	ClusterId      string                 `protobuf:"bytes,9,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // a worker in a different cluster rejects the snapshot
@@ -1260,6 +1382,9 @@ type Routing struct {
 	CheckTargets  []string               `protobuf:"bytes,8,rep,name=check_targets,json=checkTargets,proto3" json:"check_targets,omitempty"`
 	Resolve       Resolve                `protobuf:"varint,9,opt,name=resolve,proto3,enum=controlplane.v1.Resolve" json:"resolve,omitempty"`
 	Stickiness    *Stickiness            `protobuf:"bytes,10,opt,name=stickiness,proto3" json:"stickiness,omitempty"`
+	// Response statuses that rest a proxy for this routing. Sent only with accept_bans.
+	BanStatuses   []uint32             `protobuf:"varint,11,rep,packed,name=ban_statuses,json=banStatuses,proto3" json:"ban_statuses,omitempty"`
+	BanDuration   *durationpb.Duration `protobuf:"bytes,12,opt,name=ban_duration,json=banDuration,proto3" json:"ban_duration,omitempty"` // absent = the worker's ejection backoff
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1360,6 +1485,20 @@ func (x *Routing) GetResolve() Resolve {
 func (x *Routing) GetStickiness() *Stickiness {
 	if x != nil {
 		return x.Stickiness
+	}
+	return nil
+}
+
+func (x *Routing) GetBanStatuses() []uint32 {
+	if x != nil {
+		return x.BanStatuses
+	}
+	return nil
+}
+
+func (x *Routing) GetBanDuration() *durationpb.Duration {
+	if x != nil {
+		return x.BanDuration
 	}
 	return nil
 }
@@ -2341,6 +2480,8 @@ type Outcome struct {
 	Status        uint32                 `protobuf:"varint,7,opt,name=status,proto3" json:"status,omitempty"`
 	UnixMs        int64                  `protobuf:"varint,8,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	TargetHost    string                 `protobuf:"bytes,9,opt,name=target_host,json=targetHost,proto3" json:"target_host,omitempty"`
+	Verdict       Outcome_Verdict        `protobuf:"varint,10,opt,name=verdict,proto3,enum=controlplane.v1.Outcome_Verdict" json:"verdict,omitempty"`
+	EjectedMs     uint32                 `protobuf:"varint,11,opt,name=ejected_ms,json=ejectedMs,proto3" json:"ejected_ms,omitempty"` // EJECTED, BANNED: how long the worker avoids the proxy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2436,6 +2577,20 @@ func (x *Outcome) GetTargetHost() string {
 		return x.TargetHost
 	}
 	return ""
+}
+
+func (x *Outcome) GetVerdict() Outcome_Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return Outcome_VERDICT_UNSPECIFIED
+}
+
+func (x *Outcome) GetEjectedMs() uint32 {
+	if x != nil {
+		return x.EjectedMs
+	}
+	return 0
 }
 
 type ReportOutcomesResponse struct {
@@ -3834,6 +3989,7 @@ type ListProxiesRequest struct {
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Query         string                 `protobuf:"bytes,5,opt,name=query,proto3" json:"query,omitempty"` // part of the ID, host:port, egress IP or owner; case-insensitive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3896,10 +4052,18 @@ func (x *ListProxiesRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListProxiesRequest) GetQuery() string {
+	if x != nil {
+		return x.Query
+	}
+	return ""
+}
+
 type ListProxiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Proxies       []*ProxyStatus         `protobuf:"bytes,1,rep,name=proxies,proto3" json:"proxies,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matches on all pages; set only with state or query
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3946,6 +4110,13 @@ func (x *ListProxiesResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListProxiesResponse) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
 }
 
 type ProxyStatus struct {
@@ -4048,6 +4219,58 @@ func (x *ProxyStatus) GetLastError() string {
 	return ""
 }
 
+type UpdateProxyRequest struct {
+	state         protoimpl.MessageState    `protogen:"open.v1"`
+	ProxyId       string                    `protobuf:"bytes,1,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
+	Action        UpdateProxyRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=controlplane.v1.UpdateProxyRequest_Action" json:"action,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateProxyRequest) Reset() {
+	*x = UpdateProxyRequest{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateProxyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateProxyRequest) ProtoMessage() {}
+
+func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateProxyRequest.ProtoReflect.Descriptor instead.
+func (*UpdateProxyRequest) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *UpdateProxyRequest) GetProxyId() string {
+	if x != nil {
+		return x.ProxyId
+	}
+	return ""
+}
+
+func (x *UpdateProxyRequest) GetAction() UpdateProxyRequest_Action {
+	if x != nil {
+		return x.Action
+	}
+	return UpdateProxyRequest_ACTION_UNSPECIFIED
+}
+
 type ListWorkersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4056,7 +4279,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4068,7 +4291,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4081,7 +4304,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
 }
 
 type ListWorkersResponse struct {
@@ -4093,7 +4316,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4328,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4341,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*WorkerStatus {
@@ -4146,7 +4369,7 @@ type WorkerStatus struct {
 
 func (x *WorkerStatus) Reset() {
 	*x = WorkerStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4158,7 +4381,7 @@ func (x *WorkerStatus) String() string {
 func (*WorkerStatus) ProtoMessage() {}
 
 func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4394,7 @@ func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerStatus.ProtoReflect.Descriptor instead.
 func (*WorkerStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WorkerStatus) GetWorkerId() string {
@@ -4254,7 +4477,7 @@ type BeginDrainRequest struct {
 
 func (x *BeginDrainRequest) Reset() {
 	*x = BeginDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4489,7 @@ func (x *BeginDrainRequest) String() string {
 func (*BeginDrainRequest) ProtoMessage() {}
 
 func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4502,7 @@ func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginDrainRequest.ProtoReflect.Descriptor instead.
 func (*BeginDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BeginDrainRequest) GetProxyId() string {
@@ -4309,7 +4532,7 @@ type DrainTicket struct {
 
 func (x *DrainTicket) Reset() {
 	*x = DrainTicket{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +4544,7 @@ func (x *DrainTicket) String() string {
 func (*DrainTicket) ProtoMessage() {}
 
 func (x *DrainTicket) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +4557,7 @@ func (x *DrainTicket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTicket.ProtoReflect.Descriptor instead.
 func (*DrainTicket) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DrainTicket) GetProxyId() string {
@@ -4387,7 +4610,7 @@ type ExtractRequest struct {
 
 func (x *ExtractRequest) Reset() {
 	*x = ExtractRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4622,7 @@ func (x *ExtractRequest) String() string {
 func (*ExtractRequest) ProtoMessage() {}
 
 func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4635,7 @@ func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractRequest.ProtoReflect.Descriptor instead.
 func (*ExtractRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ExtractRequest) GetIdempotencyKey() string {
@@ -4476,7 +4699,7 @@ type ExtractResponse struct {
 
 func (x *ExtractResponse) Reset() {
 	*x = ExtractResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4488,7 +4711,7 @@ func (x *ExtractResponse) String() string {
 func (*ExtractResponse) ProtoMessage() {}
 
 func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4501,7 +4724,7 @@ func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractResponse.ProtoReflect.Descriptor instead.
 func (*ExtractResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ExtractResponse) GetExtractionId() string {
@@ -4542,7 +4765,7 @@ type ExtractedProxy struct {
 
 func (x *ExtractedProxy) Reset() {
 	*x = ExtractedProxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4777,7 @@ func (x *ExtractedProxy) String() string {
 func (*ExtractedProxy) ProtoMessage() {}
 
 func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4790,7 @@ func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractedProxy.ProtoReflect.Descriptor instead.
 func (*ExtractedProxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ExtractedProxy) GetProxy() *Proxy {
@@ -4592,7 +4815,7 @@ type GetAvailabilityRequest struct {
 
 func (x *GetAvailabilityRequest) Reset() {
 	*x = GetAvailabilityRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4604,7 +4827,7 @@ func (x *GetAvailabilityRequest) String() string {
 func (*GetAvailabilityRequest) ProtoMessage() {}
 
 func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4617,7 +4840,7 @@ func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityRequest.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
 }
 
 type GetAvailabilityResponse struct {
@@ -4629,7 +4852,7 @@ type GetAvailabilityResponse struct {
 
 func (x *GetAvailabilityResponse) Reset() {
 	*x = GetAvailabilityResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4864,7 @@ func (x *GetAvailabilityResponse) String() string {
 func (*GetAvailabilityResponse) ProtoMessage() {}
 
 func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4877,7 @@ func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityResponse.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetAvailabilityResponse) GetUpstreams() []*UpstreamAvailability {
@@ -4671,13 +4894,15 @@ type UpstreamAvailability struct {
 	UnownedAvailable uint32                 `protobuf:"varint,3,opt,name=unowned_available,json=unownedAvailable,proto3" json:"unowned_available,omitempty"`
 	Enabled          bool                   `protobuf:"varint,4,opt,name=enabled,proto3" json:"enabled,omitempty"`
 	Brake            bool                   `protobuf:"varint,5,opt,name=brake,proto3" json:"brake,omitempty"` // mass-failure protection is active
+	Shared           bool                   `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
+	Source           *SourceStatus          `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"` // absent if the upstream is disabled
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpstreamAvailability) Reset() {
 	*x = UpstreamAvailability{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4914,7 @@ func (x *UpstreamAvailability) String() string {
 func (*UpstreamAvailability) ProtoMessage() {}
 
 func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4927,7 @@ func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamAvailability.ProtoReflect.Descriptor instead.
 func (*UpstreamAvailability) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UpstreamAvailability) GetUpstream() string {
@@ -4740,6 +4965,97 @@ func (x *UpstreamAvailability) GetBrake() bool {
 	return false
 }
 
+func (x *UpstreamAvailability) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *UpstreamAvailability) GetSource() *SourceStatus {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+// An upstream's list and credentials, as read by the responding host.
+type SourceStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReadAt        *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=read_at,json=readAt,proto3" json:"read_at,omitempty"` // last successful read
+	Accepted      uint32                 `protobuf:"varint,2,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	Rejected      uint32                 `protobuf:"varint,3,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	RejectedLines []string               `protobuf:"bytes,4,rep,name=rejected_lines,json=rejectedLines,proto3" json:"rejected_lines,omitempty"` // the first 100, as "line N: reason"
+	Problems      []string               `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceStatus) Reset() {
+	*x = SourceStatus{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceStatus) ProtoMessage() {}
+
+func (x *SourceStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceStatus.ProtoReflect.Descriptor instead.
+func (*SourceStatus) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *SourceStatus) GetReadAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReadAt
+	}
+	return nil
+}
+
+func (x *SourceStatus) GetAccepted() uint32 {
+	if x != nil {
+		return x.Accepted
+	}
+	return 0
+}
+
+func (x *SourceStatus) GetRejected() uint32 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
+func (x *SourceStatus) GetRejectedLines() []string {
+	if x != nil {
+		return x.RejectedLines
+	}
+	return nil
+}
+
+func (x *SourceStatus) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
 var File_controlplane_v1_controlplane_proto protoreflect.FileDescriptor
 
 const file_controlplane_v1_controlplane_proto_rawDesc = "" +
@@ -4766,7 +5082,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14max_runtime_counters\x18\x06 \x01(\rR\x12maxRuntimeCounters\x12*\n" +
 	"\x11max_outcome_batch\x18\a \x01(\rR\x0fmaxOutcomeBatch\x12)\n" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12>\n" +
-	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\"\xf0\x01\n" +
+	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\"\x91\x02\n" +
 	"\x15WatchSnapshotsRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
@@ -4774,7 +5090,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\flast_version\x18\x03 \x01(\x04R\vlastVersion\x12#\n" +
 	"\rlast_checksum\x18\x04 \x01(\fR\flastChecksum\x120\n" +
 	"\x14last_ownership_epoch\x18\x05 \x01(\x04R\x12lastOwnershipEpoch\x12!\n" +
-	"\faccept_delta\x18\x06 \x01(\bR\vacceptDelta\"\x89\x01\n" +
+	"\faccept_delta\x18\x06 \x01(\bR\vacceptDelta\x12\x1f\n" +
+	"\vaccept_bans\x18\a \x01(\bR\n" +
+	"acceptBans\"\x89\x01\n" +
 	"\x0eSnapshotUpdate\x125\n" +
 	"\x04full\x18\x01 \x01(\v2\x1f.controlplane.v1.WorkerSnapshotH\x00R\x04full\x126\n" +
 	"\x05delta\x18\x02 \x01(\v2\x1e.controlplane.v1.SnapshotDeltaH\x00R\x05deltaB\b\n" +
@@ -4807,7 +5125,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13removed_credentials\x18\v \x03(\v2\x1e.controlplane.v1.CredentialRefR\x12removedCredentials\x12\x1a\n" +
 	"\bchecksum\x18\f \x01(\fR\bchecksum\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\r \x01(\tR\tclusterId\"\x90\x04\n" +
+	"cluster_id\x18\r \x01(\tR\tclusterId\"\xf1\x04\n" +
 	"\aRouting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\x05match\x18\x02 \x01(\v2\x1d.controlplane.v1.RoutingMatchR\x05match\x12:\n" +
@@ -4821,7 +5139,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\n" +
 	"stickiness\x18\n" +
 	" \x01(\v2\x1b.controlplane.v1.StickinessR\n" +
-	"stickiness\"n\n" +
+	"stickiness\x12!\n" +
+	"\fban_statuses\x18\v \x03(\rR\vbanStatuses\x12<\n" +
+	"\fban_duration\x18\f \x01(\v2\x19.google.protobuf.DurationR\vbanDuration\"n\n" +
 	"\fRoutingMatch\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x14\n" +
 	"\x05ports\x18\x02 \x03(\rR\x05ports\x12\x18\n" +
@@ -4924,7 +5244,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x124\n" +
-	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\"\xb6\x03\n" +
+	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\"\xa2\x05\n" +
 	"\aOutcome\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x18\n" +
 	"\arouting\x18\x02 \x01(\tR\arouting\x124\n" +
@@ -4937,7 +5257,18 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06status\x18\a \x01(\rR\x06status\x12\x17\n" +
 	"\aunix_ms\x18\b \x01(\x03R\x06unixMs\x12\x1f\n" +
 	"\vtarget_host\x18\t \x01(\tR\n" +
-	"targetHost\"w\n" +
+	"targetHost\x12:\n" +
+	"\averdict\x18\n" +
+	" \x01(\x0e2 .controlplane.v1.Outcome.VerdictR\averdict\x12\x1d\n" +
+	"\n" +
+	"ejected_ms\x18\v \x01(\rR\tejectedMs\"\x8e\x01\n" +
+	"\aVerdict\x12\x17\n" +
+	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14VERDICT_INCONCLUSIVE\x10\x01\x12\x11\n" +
+	"\rVERDICT_PROXY\x10\x02\x12\x13\n" +
+	"\x0fVERDICT_EJECTED\x10\x03\x12\x12\n" +
+	"\x0eVERDICT_BANNED\x10\x04\x12\x14\n" +
+	"\x10VERDICT_RESTORED\x10\x05\"w\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -5066,16 +5397,18 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x15ImportProxiesResponse\x12\x14\n" +
 	"\x05added\x18\x01 \x01(\rR\x05added\x12\x1c\n" +
 	"\trefreshed\x18\x02 \x01(\rR\trefreshed\x12\x1a\n" +
-	"\brejected\x18\x03 \x03(\tR\brejected\"\x82\x01\n" +
+	"\brejected\x18\x03 \x03(\tR\brejected\"\x98\x01\n" +
 	"\x12ListProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"u\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
+	"\x05query\x18\x05 \x01(\tR\x05query\"\x8b\x01\n" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xe6\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xfa\x03\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +
@@ -5085,7 +5418,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\tegress_ip\x18\x06 \x01(\tR\begressIp\x12B\n" +
 	"\x0flast_checked_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\rlastCheckedAt\x12\x1d\n" +
 	"\n" +
-	"last_error\x18\b \x01(\tR\tlastError\"\x92\x01\n" +
+	"last_error\x18\b \x01(\tR\tlastError\"\xa6\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_NEW\x10\x01\x12\x13\n" +
@@ -5093,7 +5426,16 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\rSTATE_SUSPECT\x10\x03\x12\x13\n" +
 	"\x0fSTATE_UNHEALTHY\x10\x04\x12\x13\n" +
 	"\x0fSTATE_EXTRACTED\x10\x05\x12\x11\n" +
-	"\rSTATE_EXPIRED\x10\x06\"\x14\n" +
+	"\rSTATE_EXPIRED\x10\x06\x12\x12\n" +
+	"\x0eSTATE_DISABLED\x10\a\"\xcf\x01\n" +
+	"\x12UpdateProxyRequest\x12\x19\n" +
+	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12B\n" +
+	"\x06action\x18\x02 \x01(\x0e2*.controlplane.v1.UpdateProxyRequest.ActionR\x06action\"Z\n" +
+	"\x06Action\x12\x16\n" +
+	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eACTION_DISABLE\x10\x01\x12\x11\n" +
+	"\rACTION_ENABLE\x10\x02\x12\x11\n" +
+	"\rACTION_REMOVE\x10\x03\"\x14\n" +
 	"\x12ListWorkersRequest\"N\n" +
 	"\x13ListWorkersResponse\x127\n" +
 	"\aworkers\x18\x01 \x03(\v2\x1d.controlplane.v1.WorkerStatusR\aworkers\"\x8c\x03\n" +
@@ -5148,16 +5490,24 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"credential\"\x18\n" +
 	"\x16GetAvailabilityRequest\"^\n" +
 	"\x17GetAvailabilityResponse\x12C\n" +
-	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\x9a\x02\n" +
+	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xe9\x02\n" +
 	"\x14UpstreamAvailability\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12M\n" +
 	"\bby_state\x18\x02 \x03(\v22.controlplane.v1.UpstreamAvailability.ByStateEntryR\abyState\x12+\n" +
 	"\x11unowned_available\x18\x03 \x01(\rR\x10unownedAvailable\x12\x18\n" +
 	"\aenabled\x18\x04 \x01(\bR\aenabled\x12\x14\n" +
-	"\x05brake\x18\x05 \x01(\bR\x05brake\x1a:\n" +
+	"\x05brake\x18\x05 \x01(\bR\x05brake\x12\x16\n" +
+	"\x06shared\x18\x06 \x01(\bR\x06shared\x125\n" +
+	"\x06source\x18\a \x01(\v2\x1d.controlplane.v1.SourceStatusR\x06source\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01*|\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xbe\x01\n" +
+	"\fSourceStatus\x123\n" +
+	"\aread_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06readAt\x12\x1a\n" +
+	"\baccepted\x18\x02 \x01(\rR\baccepted\x12\x1a\n" +
+	"\brejected\x18\x03 \x01(\rR\brejected\x12%\n" +
+	"\x0erejected_lines\x18\x04 \x03(\tR\rrejectedLines\x12\x1a\n" +
+	"\bproblems\x18\x05 \x03(\tR\bproblems*|\n" +
 	"\rOnUnavailable\x12\x1e\n" +
 	"\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ON_UNAVAILABLE_FAIL\x10\x01\x12\x17\n" +
@@ -5203,7 +5553,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13CheckerControlPlane\x12d\n" +
 	"\x0fRegisterChecker\x12'.controlplane.v1.RegisterCheckerRequest\x1a(.controlplane.v1.RegisterCheckerResponse\x12Z\n" +
 	"\x10StreamCheckTasks\x12(.controlplane.v1.StreamCheckTasksRequest\x1a\x1a.controlplane.v1.CheckTask0\x01\x12m\n" +
-	"\x12ReportObservations\x12*.controlplane.v1.ReportObservationsRequest\x1a+.controlplane.v1.ReportObservationsResponse2\x89\a\n" +
+	"\x12ReportObservations\x12*.controlplane.v1.ReportObservationsRequest\x1a+.controlplane.v1.ReportObservationsResponse2\xdb\a\n" +
 	"\tPoolAdmin\x12^\n" +
 	"\rPublishConfig\x12%.controlplane.v1.PublishConfigRequest\x1a&.controlplane.v1.PublishConfigResponse\x12R\n" +
 	"\tGetConfig\x12!.controlplane.v1.GetConfigRequest\x1a\".controlplane.v1.GetConfigResponse\x12_\n" +
@@ -5214,7 +5564,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vListProxies\x12#.controlplane.v1.ListProxiesRequest\x1a$.controlplane.v1.ListProxiesResponse\x12X\n" +
 	"\vListWorkers\x12#.controlplane.v1.ListWorkersRequest\x1a$.controlplane.v1.ListWorkersResponse\x12N\n" +
 	"\n" +
-	"BeginDrain\x12\".controlplane.v1.BeginDrainRequest\x1a\x1c.controlplane.v1.DrainTicket\x12L\n" +
+	"BeginDrain\x12\".controlplane.v1.BeginDrainRequest\x1a\x1c.controlplane.v1.DrainTicket\x12P\n" +
+	"\vUpdateProxy\x12#.controlplane.v1.UpdateProxyRequest\x1a\x1c.controlplane.v1.ProxyStatus\x12L\n" +
 	"\aExtract\x12\x1f.controlplane.v1.ExtractRequest\x1a .controlplane.v1.ExtractResponse\x12d\n" +
 	"\x0fGetAvailability\x12'.controlplane.v1.GetAvailabilityRequest\x1a(.controlplane.v1.GetAvailabilityResponseB\xcc\x01\n" +
 	"\x13com.controlplane.v1B\x11ControlplaneProtoP\x01ZEgithub.com/dodona-project/dodona/proto/controlplane/v1;controlplanev1\xa2\x02\x03CXX\xaa\x02\x0fControlplane.V1\xca\x02\x0fControlplane\\V1\xe2\x02\x1bControlplane\\V1\\GPBMetadata\xea\x02\x10Controlplane::V1b\x06proto3"
@@ -5231,8 +5582,8 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 	return file_controlplane_v1_controlplane_proto_rawDescData
 }
 
-var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -5241,189 +5592,200 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(CheckLevel)(0),                     // 4: controlplane.v1.CheckLevel
 	(Stickiness_Mode)(0),                // 5: controlplane.v1.Stickiness.Mode
 	(Proxy_Protocol)(0),                 // 6: controlplane.v1.Proxy.Protocol
-	(Outcome_Stage)(0),                  // 7: controlplane.v1.Outcome.Stage
-	(HealthObservation_Result)(0),       // 8: controlplane.v1.HealthObservation.Result
-	(ProxyStatus_State)(0),              // 9: controlplane.v1.ProxyStatus.State
-	(DrainTicket_State)(0),              // 10: controlplane.v1.DrainTicket.State
-	(*RegisterWorkerRequest)(nil),       // 11: controlplane.v1.RegisterWorkerRequest
-	(*RegisterWorkerResponse)(nil),      // 12: controlplane.v1.RegisterWorkerResponse
-	(*WatchSnapshotsRequest)(nil),       // 13: controlplane.v1.WatchSnapshotsRequest
-	(*SnapshotUpdate)(nil),              // 14: controlplane.v1.SnapshotUpdate
-	(*WorkerSnapshot)(nil),              // 15: controlplane.v1.WorkerSnapshot
-	(*SnapshotDelta)(nil),               // 16: controlplane.v1.SnapshotDelta
-	(*Routing)(nil),                     // 17: controlplane.v1.Routing
-	(*RoutingMatch)(nil),                // 18: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 19: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 20: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 21: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 22: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 23: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 24: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 25: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 26: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 27: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 28: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 29: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 30: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 31: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 32: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 33: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 34: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 35: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 36: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 37: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 38: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 39: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 40: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 41: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 42: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 43: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 44: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 45: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 46: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 47: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 48: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 49: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 50: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 51: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 52: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 53: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 54: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 55: controlplane.v1.ProxyStatus
-	(*ListWorkersRequest)(nil),          // 56: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 57: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 58: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 59: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 60: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 61: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 62: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 63: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 64: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 65: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 66: controlplane.v1.UpstreamAvailability
-	nil,                                 // 67: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 68: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 69: controlplane.v1.UpstreamAvailability.ByStateEntry
-	(*durationpb.Duration)(nil),         // 70: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 71: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 72: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 73: google.protobuf.Struct
+	(Outcome_Verdict)(0),                // 7: controlplane.v1.Outcome.Verdict
+	(Outcome_Stage)(0),                  // 8: controlplane.v1.Outcome.Stage
+	(HealthObservation_Result)(0),       // 9: controlplane.v1.HealthObservation.Result
+	(ProxyStatus_State)(0),              // 10: controlplane.v1.ProxyStatus.State
+	(UpdateProxyRequest_Action)(0),      // 11: controlplane.v1.UpdateProxyRequest.Action
+	(DrainTicket_State)(0),              // 12: controlplane.v1.DrainTicket.State
+	(*RegisterWorkerRequest)(nil),       // 13: controlplane.v1.RegisterWorkerRequest
+	(*RegisterWorkerResponse)(nil),      // 14: controlplane.v1.RegisterWorkerResponse
+	(*WatchSnapshotsRequest)(nil),       // 15: controlplane.v1.WatchSnapshotsRequest
+	(*SnapshotUpdate)(nil),              // 16: controlplane.v1.SnapshotUpdate
+	(*WorkerSnapshot)(nil),              // 17: controlplane.v1.WorkerSnapshot
+	(*SnapshotDelta)(nil),               // 18: controlplane.v1.SnapshotDelta
+	(*Routing)(nil),                     // 19: controlplane.v1.Routing
+	(*RoutingMatch)(nil),                // 20: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 21: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 22: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 23: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 24: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 25: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 26: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 27: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 28: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 29: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 30: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 31: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 32: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 33: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 34: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 35: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 36: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 37: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 38: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 39: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 40: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 41: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 42: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 43: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 44: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 45: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 46: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 47: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 48: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 49: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 50: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 51: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 52: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 53: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 54: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 55: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 56: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 57: controlplane.v1.ProxyStatus
+	(*UpdateProxyRequest)(nil),          // 58: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 59: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 60: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 61: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 62: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 63: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 64: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 65: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 66: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 67: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 68: controlplane.v1.GetAvailabilityResponse
+	(*UpstreamAvailability)(nil),        // 69: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 70: controlplane.v1.SourceStatus
+	nil,                                 // 71: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 72: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 73: controlplane.v1.UpstreamAvailability.ByStateEntry
+	(*durationpb.Duration)(nil),         // 74: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 75: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 76: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 77: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	70, // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	70, // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	70, // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	70, // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
-	15, // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	16, // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	71, // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	71, // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	17, // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	22, // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	24, // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	71, // 11: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	71, // 12: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	17, // 13: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	22, // 14: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	24, // 15: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	23, // 16: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	18, // 17: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	19, // 18: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	72, // 19: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	74, // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	74, // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	74, // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	74, // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	17, // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
+	18, // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	75, // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	75, // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	19, // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	24, // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	26, // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	75, // 11: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	75, // 12: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	19, // 13: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	24, // 14: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	26, // 15: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	25, // 16: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	20, // 17: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	21, // 18: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	76, // 19: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,  // 20: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	70, // 21: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	20, // 22: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	74, // 21: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	22, // 22: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,  // 23: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	21, // 24: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	5,  // 25: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	70, // 26: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	70, // 27: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
-	6,  // 28: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	71, // 29: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	71, // 30: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
-	2,  // 31: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	67, // 32: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	71, // 33: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	28, // 34: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	31, // 35: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	7,  // 36: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
-	3,  // 37: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	4,  // 38: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	36, // 39: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
-	4,  // 40: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 41: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	22, // 42: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	24, // 43: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	71, // 44: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	70, // 45: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	73, // 46: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	41, // 47: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
-	4,  // 48: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	8,  // 49: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
-	3,  // 50: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	71, // 51: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	43, // 52: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	19, // 53: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	73, // 54: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	70, // 55: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	55, // 56: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	22, // 57: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	9,  // 58: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	71, // 59: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	58, // 60: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	71, // 61: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	10, // 62: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,  // 63: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	70, // 64: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	68, // 65: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	63, // 66: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	22, // 67: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	24, // 68: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	66, // 69: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	69, // 70: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	11, // 71: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	13, // 72: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	25, // 73: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	27, // 74: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	30, // 75: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	33, // 76: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	35, // 77: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	38, // 78: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	40, // 79: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	44, // 80: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	46, // 81: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	49, // 82: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	50, // 83: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	51, // 84: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	53, // 85: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	56, // 86: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	59, // 87: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	61, // 88: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	64, // 89: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	12, // 90: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	14, // 91: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	26, // 92: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	29, // 93: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	32, // 94: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	34, // 95: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	37, // 96: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	39, // 97: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	42, // 98: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	45, // 99: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	47, // 100: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	48, // 101: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	48, // 102: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	52, // 103: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	54, // 104: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	57, // 105: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	60, // 106: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	62, // 107: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	65, // 108: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	90, // [90:109] is the sub-list for method output_type
-	71, // [71:90] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	23, // 24: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	74, // 25: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	5,  // 26: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
+	74, // 27: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	74, // 28: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	6,  // 29: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	75, // 30: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	75, // 31: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	2,  // 32: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
+	71, // 33: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	75, // 34: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	30, // 35: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	33, // 36: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	8,  // 37: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	3,  // 38: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
+	7,  // 39: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	4,  // 40: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
+	38, // 41: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	4,  // 42: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
+	4,  // 43: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
+	24, // 44: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	26, // 45: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	75, // 46: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	74, // 47: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	77, // 48: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	43, // 49: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	4,  // 50: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
+	9,  // 51: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	3,  // 52: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
+	75, // 53: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	45, // 54: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	21, // 55: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	77, // 56: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	74, // 57: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	57, // 58: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	24, // 59: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	10, // 60: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	75, // 61: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	11, // 62: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	61, // 63: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	75, // 64: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	12, // 65: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,  // 66: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	74, // 67: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	72, // 68: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	66, // 69: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	24, // 70: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	26, // 71: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	69, // 72: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	73, // 73: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	70, // 74: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	75, // 75: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	13, // 76: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	15, // 77: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	27, // 78: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	29, // 79: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	32, // 80: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	35, // 81: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	37, // 82: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	40, // 83: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	42, // 84: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	46, // 85: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	48, // 86: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	51, // 87: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	52, // 88: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	53, // 89: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	55, // 90: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	59, // 91: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	62, // 92: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	58, // 93: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	64, // 94: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	67, // 95: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	14, // 96: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	16, // 97: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	28, // 98: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	31, // 99: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	34, // 100: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	36, // 101: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	39, // 102: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	41, // 103: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	44, // 104: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	47, // 105: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	49, // 106: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	50, // 107: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	50, // 108: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	54, // 109: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	56, // 110: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	60, // 111: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	63, // 112: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	57, // 113: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	65, // 114: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	68, // 115: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	96, // [96:116] is the sub-list for method output_type
+	76, // [76:96] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -5440,8 +5802,8 @@ func file_controlplane_v1_controlplane_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   59,
+			NumEnums:      13,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

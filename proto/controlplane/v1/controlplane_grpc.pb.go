@@ -120,14 +120,14 @@ type WorkerControlPlaneClient interface {
 	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
 	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
 	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
-	// proxy as suspect; they are not stored.
+	// proxy as suspect or restore it; they are not stored.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
 	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
-	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage
-	//     or error class, a status other than 0 or 100 to 599, or a target_host over 253
-	//     bytes.
+	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
+	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
+	//     over 253 bytes.
 	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
 	//     session; the number of outcomes exceeds this host's limit (register again to get
 	//     max_outcome_batch).
@@ -335,14 +335,14 @@ type WorkerControlPlaneServer interface {
 	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
 	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
 	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
-	// proxy as suspect; they are not stored.
+	// proxy as suspect or restore it; they are not stored.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
 	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
-	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage
-	//     or error class, a status other than 0 or 100 to 599, or a target_host over 253
-	//     bytes.
+	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
+	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
+	//     over 253 bytes.
 	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
 	//     session; the number of outcomes exceeds this host's limit (register again to get
 	//     max_outcome_batch).
@@ -848,6 +848,7 @@ const (
 	PoolAdmin_ListProxies_FullMethodName        = "/controlplane.v1.PoolAdmin/ListProxies"
 	PoolAdmin_ListWorkers_FullMethodName        = "/controlplane.v1.PoolAdmin/ListWorkers"
 	PoolAdmin_BeginDrain_FullMethodName         = "/controlplane.v1.PoolAdmin/BeginDrain"
+	PoolAdmin_UpdateProxy_FullMethodName        = "/controlplane.v1.PoolAdmin/UpdateProxy"
 	PoolAdmin_Extract_FullMethodName            = "/controlplane.v1.PoolAdmin/Extract"
 	PoolAdmin_GetAvailability_FullMethodName    = "/controlplane.v1.PoolAdmin/GetAvailability"
 )
@@ -965,6 +966,20 @@ type PoolAdminClient interface {
 	//
 	// Audit: `pool.drain` with the state PENDING.
 	BeginDrain(ctx context.Context, in *BeginDrainRequest, opts ...grpc.CallOption) (*DrainTicket, error)
+	// Disables, enables or removes one proxy. Requests in flight finish. A disabled proxy
+	// is not used or checked, whatever its source lists; once enabled, it must pass a
+	// check. A removed proxy expires immediately, and returns if a source lists it again.
+	// A request that changes nothing is not audited.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: proxy_id is invalid; the action is missing or unknown.
+	// - NOT_FOUND: the proxy does not exist.
+	// - FAILED_PRECONDITION: the proxy is extracted; the proxy to enable has expired.
+	//
+	// Durability: durable.
+	//
+	// Audit: `pool.proxy`.
+	UpdateProxy(ctx context.Context, in *UpdateProxyRequest, opts ...grpc.CallOption) (*ProxyStatus, error)
 	// Permanently takes proxies out of the pool and returns them with their credentials.
 	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
 	// caller that repeats a request with the same idempotency_key gets the same response
@@ -979,7 +994,8 @@ type PoolAdminClient interface {
 	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
 	//     (the response contains credentials).
 	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled.
+	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
+	//     enabled candidate upstream is shared.
 	//   - ALREADY_EXISTS: the key was already used with a different request.
 	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
 	//     stored under the key, so you can retry.
@@ -1083,6 +1099,16 @@ func (c *poolAdminClient) BeginDrain(ctx context.Context, in *BeginDrainRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DrainTicket)
 	err := c.cc.Invoke(ctx, PoolAdmin_BeginDrain_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *poolAdminClient) UpdateProxy(ctx context.Context, in *UpdateProxyRequest, opts ...grpc.CallOption) (*ProxyStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProxyStatus)
+	err := c.cc.Invoke(ctx, PoolAdmin_UpdateProxy_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1222,6 +1248,20 @@ type PoolAdminServer interface {
 	//
 	// Audit: `pool.drain` with the state PENDING.
 	BeginDrain(context.Context, *BeginDrainRequest) (*DrainTicket, error)
+	// Disables, enables or removes one proxy. Requests in flight finish. A disabled proxy
+	// is not used or checked, whatever its source lists; once enabled, it must pass a
+	// check. A removed proxy expires immediately, and returns if a source lists it again.
+	// A request that changes nothing is not audited.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: proxy_id is invalid; the action is missing or unknown.
+	// - NOT_FOUND: the proxy does not exist.
+	// - FAILED_PRECONDITION: the proxy is extracted; the proxy to enable has expired.
+	//
+	// Durability: durable.
+	//
+	// Audit: `pool.proxy`.
+	UpdateProxy(context.Context, *UpdateProxyRequest) (*ProxyStatus, error)
 	// Permanently takes proxies out of the pool and returns them with their credentials.
 	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
 	// caller that repeats a request with the same idempotency_key gets the same response
@@ -1236,7 +1276,8 @@ type PoolAdminServer interface {
 	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
 	//     (the response contains credentials).
 	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled.
+	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
+	//     enabled candidate upstream is shared.
 	//   - ALREADY_EXISTS: the key was already used with a different request.
 	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
 	//     stored under the key, so you can retry.
@@ -1289,6 +1330,9 @@ func (UnimplementedPoolAdminServer) ListWorkers(context.Context, *ListWorkersReq
 }
 func (UnimplementedPoolAdminServer) BeginDrain(context.Context, *BeginDrainRequest) (*DrainTicket, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginDrain not implemented")
+}
+func (UnimplementedPoolAdminServer) UpdateProxy(context.Context, *UpdateProxyRequest) (*ProxyStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateProxy not implemented")
 }
 func (UnimplementedPoolAdminServer) Extract(context.Context, *ExtractRequest) (*ExtractResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Extract not implemented")
@@ -1461,6 +1505,24 @@ func _PoolAdmin_BeginDrain_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PoolAdmin_UpdateProxy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateProxyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PoolAdminServer).UpdateProxy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PoolAdmin_UpdateProxy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PoolAdminServer).UpdateProxy(ctx, req.(*UpdateProxyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _PoolAdmin_Extract_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ExtractRequest)
 	if err := dec(in); err != nil {
@@ -1535,6 +1597,10 @@ var PoolAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BeginDrain",
 			Handler:    _PoolAdmin_BeginDrain_Handler,
+		},
+		{
+			MethodName: "UpdateProxy",
+			Handler:    _PoolAdmin_UpdateProxy_Handler,
 		},
 		{
 			MethodName: "Extract",

@@ -22,6 +22,64 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type FlagType int32
+
+const (
+	FlagType_FLAG_TYPE_UNSPECIFIED FlagType = 0 // a routing flag: selects a variant of the service's endpoints
+	FlagType_FLAG_TYPE_BOOL        FlagType = 1
+	FlagType_FLAG_TYPE_STRING      FlagType = 2
+	FlagType_FLAG_TYPE_NUMBER      FlagType = 3
+	FlagType_FLAG_TYPE_JSON        FlagType = 4 // an object or array
+	FlagType_FLAG_TYPE_SEGMENT     FlagType = 5 // has the key "segment:NAME" and only targeting rules, with conditions and no variant
+)
+
+// Enum value maps for FlagType.
+var (
+	FlagType_name = map[int32]string{
+		0: "FLAG_TYPE_UNSPECIFIED",
+		1: "FLAG_TYPE_BOOL",
+		2: "FLAG_TYPE_STRING",
+		3: "FLAG_TYPE_NUMBER",
+		4: "FLAG_TYPE_JSON",
+		5: "FLAG_TYPE_SEGMENT",
+	}
+	FlagType_value = map[string]int32{
+		"FLAG_TYPE_UNSPECIFIED": 0,
+		"FLAG_TYPE_BOOL":        1,
+		"FLAG_TYPE_STRING":      2,
+		"FLAG_TYPE_NUMBER":      3,
+		"FLAG_TYPE_JSON":        4,
+		"FLAG_TYPE_SEGMENT":     5,
+	}
+)
+
+func (x FlagType) Enum() *FlagType {
+	p := new(FlagType)
+	*p = x
+	return p
+}
+
+func (x FlagType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FlagType) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[0].Descriptor()
+}
+
+func (FlagType) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[0]
+}
+
+func (x FlagType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FlagType.Descriptor instead.
+func (FlagType) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{0}
+}
+
 type Reason int32
 
 const (
@@ -67,11 +125,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[0].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[1].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[0]
+	return &file_dona_v1_control_proto_enumTypes[1]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -80,7 +138,7 @@ func (x Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reason.Descriptor instead.
 func (Reason) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{1}
 }
 
 type Verdict int32
@@ -119,11 +177,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[1].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[2].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[1]
+	return &file_dona_v1_control_proto_enumTypes[2]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -132,7 +190,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
 }
 
 type ConfigSnapshot_Form int32
@@ -171,11 +229,11 @@ func (x ConfigSnapshot_Form) String() string {
 }
 
 func (ConfigSnapshot_Form) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[2].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
 }
 
 func (ConfigSnapshot_Form) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[2]
+	return &file_dona_v1_control_proto_enumTypes[3]
 }
 
 func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
@@ -226,11 +284,11 @@ func (x ConfigSnapshot_Section) String() string {
 }
 
 func (ConfigSnapshot_Section) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
 }
 
 func (ConfigSnapshot_Section) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[3]
+	return &file_dona_v1_control_proto_enumTypes[4]
 }
 
 func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
@@ -242,12 +300,116 @@ func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 1}
 }
 
+// 0 to 14 are the operators of TargetingRule.
+type Condition_Operator int32
+
+const (
+	Condition_OPERATOR_UNSPECIFIED Condition_Operator = 0
+	Condition_OPERATOR_IN          Condition_Operator = 1
+	Condition_OPERATOR_NOT_IN      Condition_Operator = 2
+	Condition_OPERATOR_STARTS_WITH Condition_Operator = 3
+	Condition_OPERATOR_ENDS_WITH   Condition_Operator = 4
+	Condition_OPERATOR_CONTAINS    Condition_Operator = 5
+	Condition_OPERATOR_EXISTS      Condition_Operator = 6
+	Condition_OPERATOR_NUM_LT      Condition_Operator = 7
+	Condition_OPERATOR_NUM_LE      Condition_Operator = 8
+	Condition_OPERATOR_NUM_GT      Condition_Operator = 9
+	Condition_OPERATOR_NUM_GE      Condition_Operator = 10
+	Condition_OPERATOR_SEMVER_LT   Condition_Operator = 11
+	Condition_OPERATOR_SEMVER_GE   Condition_Operator = 12
+	Condition_OPERATOR_CIDR        Condition_Operator = 13
+	Condition_OPERATOR_MATCHES     Condition_Operator = 14
+	Condition_OPERATOR_NUM_EQ      Condition_Operator = 15
+	Condition_OPERATOR_SEMVER_EQ   Condition_Operator = 16
+	Condition_OPERATOR_SEMVER_LE   Condition_Operator = 17
+	Condition_OPERATOR_SEMVER_GT   Condition_Operator = 18
+	Condition_OPERATOR_BEFORE      Condition_Operator = 19 // an RFC 3339 time, or a date (midnight UTC); exclusive
+	Condition_OPERATOR_AFTER       Condition_Operator = 20
+)
+
+// Enum value maps for Condition_Operator.
+var (
+	Condition_Operator_name = map[int32]string{
+		0:  "OPERATOR_UNSPECIFIED",
+		1:  "OPERATOR_IN",
+		2:  "OPERATOR_NOT_IN",
+		3:  "OPERATOR_STARTS_WITH",
+		4:  "OPERATOR_ENDS_WITH",
+		5:  "OPERATOR_CONTAINS",
+		6:  "OPERATOR_EXISTS",
+		7:  "OPERATOR_NUM_LT",
+		8:  "OPERATOR_NUM_LE",
+		9:  "OPERATOR_NUM_GT",
+		10: "OPERATOR_NUM_GE",
+		11: "OPERATOR_SEMVER_LT",
+		12: "OPERATOR_SEMVER_GE",
+		13: "OPERATOR_CIDR",
+		14: "OPERATOR_MATCHES",
+		15: "OPERATOR_NUM_EQ",
+		16: "OPERATOR_SEMVER_EQ",
+		17: "OPERATOR_SEMVER_LE",
+		18: "OPERATOR_SEMVER_GT",
+		19: "OPERATOR_BEFORE",
+		20: "OPERATOR_AFTER",
+	}
+	Condition_Operator_value = map[string]int32{
+		"OPERATOR_UNSPECIFIED": 0,
+		"OPERATOR_IN":          1,
+		"OPERATOR_NOT_IN":      2,
+		"OPERATOR_STARTS_WITH": 3,
+		"OPERATOR_ENDS_WITH":   4,
+		"OPERATOR_CONTAINS":    5,
+		"OPERATOR_EXISTS":      6,
+		"OPERATOR_NUM_LT":      7,
+		"OPERATOR_NUM_LE":      8,
+		"OPERATOR_NUM_GT":      9,
+		"OPERATOR_NUM_GE":      10,
+		"OPERATOR_SEMVER_LT":   11,
+		"OPERATOR_SEMVER_GE":   12,
+		"OPERATOR_CIDR":        13,
+		"OPERATOR_MATCHES":     14,
+		"OPERATOR_NUM_EQ":      15,
+		"OPERATOR_SEMVER_EQ":   16,
+		"OPERATOR_SEMVER_LE":   17,
+		"OPERATOR_SEMVER_GT":   18,
+		"OPERATOR_BEFORE":      19,
+		"OPERATOR_AFTER":       20,
+	}
+)
+
+func (x Condition_Operator) Enum() *Condition_Operator {
+	p := new(Condition_Operator)
+	*p = x
+	return p
+}
+
+func (x Condition_Operator) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Condition_Operator) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+}
+
+func (Condition_Operator) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[5]
+}
+
+func (x Condition_Operator) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Condition_Operator.Descriptor instead.
+func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14, 0}
+}
+
 type TargetingRule_Operator int32
 
 const (
 	TargetingRule_OPERATOR_UNSPECIFIED TargetingRule_Operator = 0  // treated as IN
-	TargetingRule_OPERATOR_IN          TargetingRule_Operator = 1  // string equals a value, byte for byte
-	TargetingRule_OPERATOR_NOT_IN      TargetingRule_Operator = 2  // string equals none of the values
+	TargetingRule_OPERATOR_IN          TargetingRule_Operator = 1  // equals a value: a string byte for byte; a boolean or number if some value is one
+	TargetingRule_OPERATOR_NOT_IN      TargetingRule_Operator = 2  // equals none of the values
 	TargetingRule_OPERATOR_STARTS_WITH TargetingRule_Operator = 3  // string prefix
 	TargetingRule_OPERATOR_ENDS_WITH   TargetingRule_Operator = 4  // string suffix
 	TargetingRule_OPERATOR_CONTAINS    TargetingRule_Operator = 5  // substring
@@ -311,11 +473,11 @@ func (x TargetingRule_Operator) String() string {
 }
 
 func (TargetingRule_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
 }
 
 func (TargetingRule_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[4]
+	return &file_dona_v1_control_proto_enumTypes[6]
 }
 
 func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
@@ -324,7 +486,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17, 0}
 }
 
 type AuditEvent_Decision int32
@@ -360,11 +522,11 @@ func (x AuditEvent_Decision) String() string {
 }
 
 func (AuditEvent_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
 }
 
 func (AuditEvent_Decision) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[5]
+	return &file_dona_v1_control_proto_enumTypes[7]
 }
 
 func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
@@ -373,7 +535,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -427,11 +589,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[6]
+	return &file_dona_v1_control_proto_enumTypes[8]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -440,7 +602,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type RolloutStatus_State int32
@@ -494,11 +656,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[7]
+	return &file_dona_v1_control_proto_enumTypes[9]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -507,7 +669,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -546,11 +708,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[8]
+	return &file_dona_v1_control_proto_enumTypes[10]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -559,7 +721,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37, 0}
 }
 
 type Deployment_State int32
@@ -604,11 +766,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[9]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -617,7 +779,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type EndpointHealth_State int32
@@ -656,11 +818,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -669,7 +831,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type Empty struct {
@@ -1618,6 +1780,12 @@ func (x *ResidencyPolicy) GetRuleId() string {
 	return ""
 }
 
+// A routing flag, a value flag or a segment.
+//
+// A flag is extended if it has a type, prerequisites, conditions or a split. Those fields
+// are outside checksum format 1. The host gives such a flag hash_version 2, so that
+// clients that do not know them skip it. Set hash_version 2 yourself to make a host that
+// does not know them reject the flag instead of dropping them.
 type FlagRule struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Flag            string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -1627,8 +1795,13 @@ type FlagRule struct {
 	RolloutVariant  string                 `protobuf:"bytes,5,opt,name=rollout_variant,json=rolloutVariant,proto3" json:"rollout_variant,omitempty"`
 	Disabled        bool                   `protobuf:"varint,6,opt,name=disabled,proto3" json:"disabled,omitempty"`
 	Version         uint64                 `protobuf:"varint,8,opt,name=version,proto3" json:"version,omitempty"`                                        // set by the host: revision of the last change
-	HashVersion     uint32                 `protobuf:"varint,7,opt,name=hash_version,json=hashVersion,proto3" json:"hash_version,omitempty"`             // 0 and 1 = dona-bucket-v1
+	HashVersion     uint32                 `protobuf:"varint,7,opt,name=hash_version,json=hashVersion,proto3" json:"hash_version,omitempty"`             // 0 and 1 = dona-bucket-v1; 2 = the same buckets, in an extended flag
 	RolloutFraction uint32                 `protobuf:"varint,9,opt,name=rollout_fraction,json=rolloutFraction,proto3" json:"rollout_fraction,omitempty"` // 0..99 hundredths of a percent added to rollout_percent; outside checksum format 1
+	Type            FlagType               `protobuf:"varint,10,opt,name=type,proto3,enum=dona.v1.FlagType" json:"type,omitempty"`                       // cannot be changed
+	Values          []*FlagValue           `protobuf:"bytes,11,rep,name=values,proto3" json:"values,omitempty"`                                          // value flags: every variant that the flag can select
+	DefaultVariant  string                 `protobuf:"bytes,12,opt,name=default_variant,json=defaultVariant,proto3" json:"default_variant,omitempty"`    // value flags: served if nothing else is selected, or the flag is disabled
+	Prerequisites   []*Condition           `protobuf:"bytes,13,rep,name=prerequisites,proto3" json:"prerequisites,omitempty"`                            // all must match before targeting and the percentage apply
+	Extended        bool                   `protobuf:"varint,14,opt,name=extended,proto3" json:"extended,omitempty"`                                     // set by the host; shows that a client that writes the flag back has kept the fields it does not know
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1726,6 +1899,361 @@ func (x *FlagRule) GetRolloutFraction() uint32 {
 	return 0
 }
 
+func (x *FlagRule) GetType() FlagType {
+	if x != nil {
+		return x.Type
+	}
+	return FlagType_FLAG_TYPE_UNSPECIFIED
+}
+
+func (x *FlagRule) GetValues() []*FlagValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *FlagRule) GetDefaultVariant() string {
+	if x != nil {
+		return x.DefaultVariant
+	}
+	return ""
+}
+
+func (x *FlagRule) GetPrerequisites() []*Condition {
+	if x != nil {
+		return x.Prerequisites
+	}
+	return nil
+}
+
+func (x *FlagRule) GetExtended() bool {
+	if x != nil {
+		return x.Extended
+	}
+	return false
+}
+
+type FlagValue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Json          string                 `protobuf:"bytes,2,opt,name=json,proto3" json:"json,omitempty"` // the value, encoded as JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlagValue) Reset() {
+	*x = FlagValue{}
+	mi := &file_dona_v1_control_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlagValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlagValue) ProtoMessage() {}
+
+func (x *FlagValue) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
+func (*FlagValue) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *FlagValue) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *FlagValue) GetJson() string {
+	if x != nil {
+		return x.Json
+	}
+	return ""
+}
+
+// One test of a request.
+type Condition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Subject:
+	//
+	//	*Condition_Attribute
+	//	*Condition_Segment
+	//	*Condition_Flag
+	//	*Condition_BasisPoints
+	Subject       isCondition_Subject `protobuf_oneof:"subject"`
+	Operator      Condition_Operator  `protobuf:"varint,5,opt,name=operator,proto3,enum=dona.v1.Condition_Operator" json:"operator,omitempty"` // attribute only
+	Values        []string            `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`                                      // any value may match
+	Negate        bool                `protobuf:"varint,7,opt,name=negate,proto3" json:"negate,omitempty"`                                     // then a missing attribute matches; one of the wrong type still does not
+	IgnoreCase    bool                `protobuf:"varint,8,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"`           // string operators only; Unicode simple case folding
+	Bucketing     *Bucketing          `protobuf:"bytes,9,opt,name=bucketing,proto3" json:"bucketing,omitempty"`                                // basis_points only
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Condition) Reset() {
+	*x = Condition{}
+	mi := &file_dona_v1_control_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Condition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Condition) ProtoMessage() {}
+
+func (x *Condition) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Condition.ProtoReflect.Descriptor instead.
+func (*Condition) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Condition) GetSubject() isCondition_Subject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *Condition) GetAttribute() string {
+	if x != nil {
+		if x, ok := x.Subject.(*Condition_Attribute); ok {
+			return x.Attribute
+		}
+	}
+	return ""
+}
+
+func (x *Condition) GetSegment() string {
+	if x != nil {
+		if x, ok := x.Subject.(*Condition_Segment); ok {
+			return x.Segment
+		}
+	}
+	return ""
+}
+
+func (x *Condition) GetFlag() string {
+	if x != nil {
+		if x, ok := x.Subject.(*Condition_Flag); ok {
+			return x.Flag
+		}
+	}
+	return ""
+}
+
+func (x *Condition) GetBasisPoints() uint32 {
+	if x != nil {
+		if x, ok := x.Subject.(*Condition_BasisPoints); ok {
+			return x.BasisPoints
+		}
+	}
+	return 0
+}
+
+func (x *Condition) GetOperator() Condition_Operator {
+	if x != nil {
+		return x.Operator
+	}
+	return Condition_OPERATOR_UNSPECIFIED
+}
+
+func (x *Condition) GetValues() []string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *Condition) GetNegate() bool {
+	if x != nil {
+		return x.Negate
+	}
+	return false
+}
+
+func (x *Condition) GetIgnoreCase() bool {
+	if x != nil {
+		return x.IgnoreCase
+	}
+	return false
+}
+
+func (x *Condition) GetBucketing() *Bucketing {
+	if x != nil {
+		return x.Bucketing
+	}
+	return nil
+}
+
+type isCondition_Subject interface {
+	isCondition_Subject()
+}
+
+type Condition_Attribute struct {
+	Attribute string `protobuf:"bytes,1,opt,name=attribute,proto3,oneof"` // compared with values; "@unit" is the unit and "@now" the evaluator's clock
+}
+
+type Condition_Segment struct {
+	Segment string `protobuf:"bytes,2,opt,name=segment,proto3,oneof"` // any rule of this segment matches
+}
+
+type Condition_Flag struct {
+	Flag string `protobuf:"bytes,3,opt,name=flag,proto3,oneof"` // this flag serves one of the variants in values
+}
+
+type Condition_BasisPoints struct {
+	BasisPoints uint32 `protobuf:"varint,4,opt,name=basis_points,json=basisPoints,proto3,oneof"` // the request is in a cohort of this size, in 0.01%
+}
+
+func (*Condition_Attribute) isCondition_Subject() {}
+
+func (*Condition_Segment) isCondition_Subject() {}
+
+func (*Condition_Flag) isCondition_Subject() {}
+
+func (*Condition_BasisPoints) isCondition_Subject() {}
+
+// How a percentage or split assigns requests to buckets.
+type Bucketing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attribute     string                 `protobuf:"bytes,1,opt,name=attribute,proto3" json:"attribute,omitempty"` // hashed instead of the unit; a string or an integer
+	Salt          string                 `protobuf:"bytes,2,opt,name=salt,proto3" json:"salt,omitempty"`           // hashed instead of the flag key
+	Unleash       bool                   `protobuf:"varint,3,opt,name=unleash,proto3" json:"unleash,omitempty"`    // use Unleash's hash, with salt as its group ID, to keep the cohorts of a migrated flag
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Bucketing) Reset() {
+	*x = Bucketing{}
+	mi := &file_dona_v1_control_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bucketing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bucketing) ProtoMessage() {}
+
+func (x *Bucketing) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
+func (*Bucketing) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Bucketing) GetAttribute() string {
+	if x != nil {
+		return x.Attribute
+	}
+	return ""
+}
+
+func (x *Bucketing) GetSalt() string {
+	if x != nil {
+		return x.Salt
+	}
+	return ""
+}
+
+func (x *Bucketing) GetUnleash() bool {
+	if x != nil {
+		return x.Unleash
+	}
+	return false
+}
+
+type SplitShare struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Weight        uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // relative; the weights of a split add up to between 1 and 10,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SplitShare) Reset() {
+	*x = SplitShare{}
+	mi := &file_dona_v1_control_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SplitShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SplitShare) ProtoMessage() {}
+
+func (x *SplitShare) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
+func (*SplitShare) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SplitShare) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *SplitShare) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
 // A rule compares one request attribute with its values. A request without the
 // attribute matches no rule, including NOT_IN. An attribute whose type the operator
 // does not support never matches, and the client counts an error. If a client cannot
@@ -1736,13 +2264,16 @@ type TargetingRule struct {
 	Operator      TargetingRule_Operator `protobuf:"varint,2,opt,name=operator,proto3,enum=dona.v1.TargetingRule_Operator" json:"operator,omitempty"`
 	Values        []string               `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"` // any value may match
 	Variant       string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
+	Conditions    []*Condition           `protobuf:"bytes,5,rep,name=conditions,proto3" json:"conditions,omitempty"` // instead of attribute, operator and values; all must match
+	Split         []*SplitShare          `protobuf:"bytes,6,rep,name=split,proto3" json:"split,omitempty"`           // instead of variant; requires conditions
+	Bucketing     *Bucketing             `protobuf:"bytes,7,opt,name=bucketing,proto3" json:"bucketing,omitempty"`   // of the split
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +2285,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +2298,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -1798,6 +2329,27 @@ func (x *TargetingRule) GetVariant() string {
 	return ""
 }
 
+func (x *TargetingRule) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *TargetingRule) GetSplit() []*SplitShare {
+	if x != nil {
+		return x.Split
+	}
+	return nil
+}
+
+func (x *TargetingRule) GetBucketing() *Bucketing {
+	if x != nil {
+		return x.Bucketing
+	}
+	return nil
+}
+
 type SetFlagRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Rule            *FlagRule              `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
@@ -1809,7 +2361,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +2373,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +2386,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -1878,7 +2430,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2442,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2455,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -1975,7 +2527,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2539,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2552,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -2049,14 +2601,15 @@ type CallOutcome struct {
 	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"` // gRPC or HTTP status, as text
 	CallerService string                 `protobuf:"bytes,8,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,9,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
-	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"` // number of identical outcomes aggregated; 0 = 1
+	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`                             // number of identical outcomes aggregated; 0 = 1
+	LoadReport    bool                   `protobuf:"varint,11,opt,name=load_report,json=loadReport,proto3" json:"load_report,omitempty"` // counted from an xDS load report: no latency, status or endpoint
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2621,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2634,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -2154,6 +2707,13 @@ func (x *CallOutcome) GetCount() uint32 {
 	return 0
 }
 
+func (x *CallOutcome) GetLoadReport() bool {
+	if x != nil {
+		return x.LoadReport
+	}
+	return false
+}
+
 type Exposure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -2163,13 +2723,14 @@ type Exposure struct {
 	UnitDigest    []byte                 `protobuf:"bytes,5,opt,name=unit_digest,json=unitDigest,proto3" json:"unit_digest,omitempty"` // never the raw unit
 	UnixMs        int64                  `protobuf:"varint,6,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,7,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
+	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"` // number of units; 0 = 1. Set it only after an ack with exposure_counts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2742,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2755,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -2246,6 +2807,13 @@ func (x *Exposure) GetConfigVersion() uint64 {
 	return 0
 }
 
+func (x *Exposure) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 type AuditEvent struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2264,7 +2832,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2844,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2857,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -2374,7 +2942,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2954,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2967,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -2434,13 +3002,14 @@ type ReportAck struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	Dropped          uint32                 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // this host understands Exposure.count
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +3021,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +3034,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -2480,6 +3049,13 @@ func (x *ReportAck) GetDropped() uint32 {
 		return x.Dropped
 	}
 	return 0
+}
+
+func (x *ReportAck) GetExposureCounts() bool {
+	if x != nil {
+		return x.ExposureCounts
+	}
+	return false
 }
 
 type StartRolloutRequest struct {
@@ -2513,7 +3089,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2525,7 +3101,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +3114,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -2713,7 +3289,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2725,7 +3301,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2738,7 +3314,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -2784,7 +3360,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +3372,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +3385,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -2922,7 +3498,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3510,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3523,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -3009,7 +3585,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3597,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3610,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -3208,13 +3784,15 @@ type AnalysisResult struct {
 	Provider       string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
 	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
 	HostId         string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                         // the host that evaluated the query
+	Bound          string                 `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`                                         // human-readable threshold
+	HasValue       bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                 // value was measured: percent for the built-in gate, milliseconds for built-in latency
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3804,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3817,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -3298,6 +3876,20 @@ func (x *AnalysisResult) GetHostId() string {
 	return ""
 }
 
+func (x *AnalysisResult) GetBound() string {
+	if x != nil {
+		return x.Bound
+	}
+	return ""
+}
+
+func (x *AnalysisResult) GetHasValue() bool {
+	if x != nil {
+		return x.HasValue
+	}
+	return false
+}
+
 type VariantStats struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -3307,14 +3899,15 @@ type VariantStats struct {
 	P95Us         uint64                 `protobuf:"varint,5,opt,name=p95_us,json=p95Us,proto3" json:"p95_us,omitempty"`
 	P99Us         uint64                 `protobuf:"varint,6,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
 	WindowSeconds uint32                 `protobuf:"varint,7,opt,name=window_seconds,json=windowSeconds,proto3" json:"window_seconds,omitempty"`
-	Abandoned     uint64                 `protobuf:"varint,8,opt,name=abandoned,proto3" json:"abandoned,omitempty"` // not included in requests
+	Abandoned     uint64                 `protobuf:"varint,8,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                           // not included in requests
+	LoadReported  uint64                 `protobuf:"varint,9,opt,name=load_reported,json=loadReported,proto3" json:"load_reported,omitempty"` // requests counted from xDS load reports, which have no latency
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3919,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3932,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -3398,6 +3991,13 @@ func (x *VariantStats) GetAbandoned() uint64 {
 	return 0
 }
 
+func (x *VariantStats) GetLoadReported() uint64 {
+	if x != nil {
+		return x.LoadReported
+	}
+	return 0
+}
+
 type RegisterArtifactRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3411,7 +4011,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +4023,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +4036,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -3489,7 +4089,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3501,7 +4101,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3514,7 +4114,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Artifact) GetService() string {
@@ -3578,7 +4178,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +4190,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +4203,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -3649,7 +4249,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +4261,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +4274,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Release) GetService() string {
@@ -3740,7 +4340,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +4352,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +4365,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -3827,7 +4427,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3839,7 +4439,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3852,7 +4452,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Deployment) GetId() string {
@@ -3931,7 +4531,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4543,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4556,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -4006,7 +4606,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4018,7 +4618,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4031,7 +4631,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -4080,7 +4680,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4692,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +4705,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -4180,7 +4780,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4192,7 +4792,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4205,7 +4805,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -4237,7 +4837,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4849,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4862,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -4375,7 +4975,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4387,7 +4987,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4400,7 +5000,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -4442,7 +5042,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4454,7 +5054,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4467,7 +5067,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -4555,7 +5155,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4567,7 +5167,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4580,7 +5180,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -4645,7 +5245,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +5257,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +5270,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -4714,13 +5314,14 @@ type WatcherSummary struct {
 	OnCurrentVersion uint32                 `protobuf:"varint,2,opt,name=on_current_version,json=onCurrentVersion,proto3" json:"on_current_version,omitempty"`
 	Rejected         []*AppliedConfig       `protobuf:"bytes,3,rep,name=rejected,proto3" json:"rejected,omitempty"`
 	RejectedClients  uint32                 `protobuf:"varint,4,opt,name=rejected_clients,json=rejectedClients,proto3" json:"rejected_clients,omitempty"` // connected clients that rejected their latest snapshot; rejected lists distinct reasons
+	XdsClients       uint32                 `protobuf:"varint,5,opt,name=xds_clients,json=xdsClients,proto3" json:"xds_clients,omitempty"`                // connected clients that use xDS; included in connected
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4732,7 +5333,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +5346,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -4776,6 +5377,13 @@ func (x *WatcherSummary) GetRejectedClients() uint32 {
 	return 0
 }
 
+func (x *WatcherSummary) GetXdsClients() uint32 {
+	if x != nil {
+		return x.XdsClients
+	}
+	return 0
+}
+
 type Ingress struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4788,7 +5396,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4800,7 +5408,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4813,7 +5421,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Ingress) GetService() string {
@@ -4854,7 +5462,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +5474,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +5487,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -4905,7 +5513,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4917,7 +5525,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4930,7 +5538,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -4951,7 +5559,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4963,7 +5571,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4976,7 +5584,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SharedService) GetService() string {
@@ -5009,7 +5617,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5021,7 +5629,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5034,7 +5642,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -5053,7 +5661,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5673,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5686,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -5097,7 +5705,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5717,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5730,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -5141,7 +5749,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5761,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5774,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -5186,7 +5794,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5198,7 +5806,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5211,7 +5819,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -5238,7 +5846,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5858,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5871,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -5290,7 +5898,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5910,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5923,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -5340,7 +5948,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5352,7 +5960,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5365,7 +5973,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 type ListServicesReply struct {
@@ -5377,7 +5985,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5389,7 +5997,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5402,7 +6010,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -5427,7 +6035,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5439,7 +6047,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5452,7 +6060,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -5517,7 +6125,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5529,7 +6137,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5542,7 +6150,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -5681,7 +6289,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"S\n" +
 	"\x0fResidencyPolicy\x12'\n" +
 	"\x0fallowed_regions\x18\x01 \x03(\tR\x0eallowedRegions\x12\x17\n" +
-	"\arule_id\x18\x02 \x01(\tR\x06ruleId\"\xc4\x02\n" +
+	"\arule_id\x18\x02 \x01(\tR\x06ruleId\"\x96\x04\n" +
 	"\bFlagRule\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x124\n" +
@@ -5691,12 +6299,69 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bdisabled\x18\x06 \x01(\bR\bdisabled\x12\x18\n" +
 	"\aversion\x18\b \x01(\x04R\aversion\x12!\n" +
 	"\fhash_version\x18\a \x01(\rR\vhashVersion\x12)\n" +
-	"\x10rollout_fraction\x18\t \x01(\rR\x0frolloutFraction\"\xf4\x03\n" +
+	"\x10rollout_fraction\x18\t \x01(\rR\x0frolloutFraction\x12%\n" +
+	"\x04type\x18\n" +
+	" \x01(\x0e2\x11.dona.v1.FlagTypeR\x04type\x12*\n" +
+	"\x06values\x18\v \x03(\v2\x12.dona.v1.FlagValueR\x06values\x12'\n" +
+	"\x0fdefault_variant\x18\f \x01(\tR\x0edefaultVariant\x128\n" +
+	"\rprerequisites\x18\r \x03(\v2\x12.dona.v1.ConditionR\rprerequisites\x12\x1a\n" +
+	"\bextended\x18\x0e \x01(\bR\bextended\"9\n" +
+	"\tFlagValue\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x12\n" +
+	"\x04json\x18\x02 \x01(\tR\x04json\"\xa7\x06\n" +
+	"\tCondition\x12\x1e\n" +
+	"\tattribute\x18\x01 \x01(\tH\x00R\tattribute\x12\x1a\n" +
+	"\asegment\x18\x02 \x01(\tH\x00R\asegment\x12\x14\n" +
+	"\x04flag\x18\x03 \x01(\tH\x00R\x04flag\x12#\n" +
+	"\fbasis_points\x18\x04 \x01(\rH\x00R\vbasisPoints\x127\n" +
+	"\boperator\x18\x05 \x01(\x0e2\x1b.dona.v1.Condition.OperatorR\boperator\x12\x16\n" +
+	"\x06values\x18\x06 \x03(\tR\x06values\x12\x16\n" +
+	"\x06negate\x18\a \x01(\bR\x06negate\x12\x1f\n" +
+	"\vignore_case\x18\b \x01(\bR\n" +
+	"ignoreCase\x120\n" +
+	"\tbucketing\x18\t \x01(\v2\x12.dona.v1.BucketingR\tbucketing\"\xdb\x03\n" +
+	"\bOperator\x12\x18\n" +
+	"\x14OPERATOR_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vOPERATOR_IN\x10\x01\x12\x13\n" +
+	"\x0fOPERATOR_NOT_IN\x10\x02\x12\x18\n" +
+	"\x14OPERATOR_STARTS_WITH\x10\x03\x12\x16\n" +
+	"\x12OPERATOR_ENDS_WITH\x10\x04\x12\x15\n" +
+	"\x11OPERATOR_CONTAINS\x10\x05\x12\x13\n" +
+	"\x0fOPERATOR_EXISTS\x10\x06\x12\x13\n" +
+	"\x0fOPERATOR_NUM_LT\x10\a\x12\x13\n" +
+	"\x0fOPERATOR_NUM_LE\x10\b\x12\x13\n" +
+	"\x0fOPERATOR_NUM_GT\x10\t\x12\x13\n" +
+	"\x0fOPERATOR_NUM_GE\x10\n" +
+	"\x12\x16\n" +
+	"\x12OPERATOR_SEMVER_LT\x10\v\x12\x16\n" +
+	"\x12OPERATOR_SEMVER_GE\x10\f\x12\x11\n" +
+	"\rOPERATOR_CIDR\x10\r\x12\x14\n" +
+	"\x10OPERATOR_MATCHES\x10\x0e\x12\x13\n" +
+	"\x0fOPERATOR_NUM_EQ\x10\x0f\x12\x16\n" +
+	"\x12OPERATOR_SEMVER_EQ\x10\x10\x12\x16\n" +
+	"\x12OPERATOR_SEMVER_LE\x10\x11\x12\x16\n" +
+	"\x12OPERATOR_SEMVER_GT\x10\x12\x12\x13\n" +
+	"\x0fOPERATOR_BEFORE\x10\x13\x12\x12\n" +
+	"\x0eOPERATOR_AFTER\x10\x14B\t\n" +
+	"\asubject\"W\n" +
+	"\tBucketing\x12\x1c\n" +
+	"\tattribute\x18\x01 \x01(\tR\tattribute\x12\x12\n" +
+	"\x04salt\x18\x02 \x01(\tR\x04salt\x12\x18\n" +
+	"\aunleash\x18\x03 \x01(\bR\aunleash\">\n" +
+	"\n" +
+	"SplitShare\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\"\x85\x05\n" +
 	"\rTargetingRule\x12\x1c\n" +
 	"\tattribute\x18\x01 \x01(\tR\tattribute\x12;\n" +
 	"\boperator\x18\x02 \x01(\x0e2\x1f.dona.v1.TargetingRule.OperatorR\boperator\x12\x16\n" +
 	"\x06values\x18\x03 \x03(\tR\x06values\x12\x18\n" +
-	"\avariant\x18\x04 \x01(\tR\avariant\"\xd5\x02\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\x122\n" +
+	"\n" +
+	"conditions\x18\x05 \x03(\v2\x12.dona.v1.ConditionR\n" +
+	"conditions\x12)\n" +
+	"\x05split\x18\x06 \x03(\v2\x13.dona.v1.SplitShareR\x05split\x120\n" +
+	"\tbucketing\x18\a \x01(\v2\x12.dona.v1.BucketingR\tbucketing\"\xd5\x02\n" +
 	"\bOperator\x12\x18\n" +
 	"\x14OPERATOR_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vOPERATOR_IN\x10\x01\x12\x13\n" +
@@ -5735,7 +6400,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xac\x02\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xcd\x02\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -5749,7 +6414,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ecaller_service\x18\b \x01(\tR\rcallerService\x12%\n" +
 	"\x0econfig_version\x18\t \x01(\x04R\rconfigVersion\x12\x14\n" +
 	"\x05count\x18\n" +
-	" \x01(\rR\x05count\"\xdc\x01\n" +
+	" \x01(\rR\x05count\x12\x1f\n" +
+	"\vload_report\x18\v \x01(\bR\n" +
+	"loadReport\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -5758,7 +6425,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vunit_digest\x18\x05 \x01(\fR\n" +
 	"unitDigest\x12\x17\n" +
 	"\aunix_ms\x18\x06 \x01(\x03R\x06unixMs\x12%\n" +
-	"\x0econfig_version\x18\a \x01(\x04R\rconfigVersion\"\xae\x03\n" +
+	"\x0econfig_version\x18\a \x01(\x04R\rconfigVersion\x12\x14\n" +
+	"\x05count\x18\b \x01(\rR\x05count\"\xae\x03\n" +
 	"\n" +
 	"AuditEvent\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x17\n" +
@@ -5782,10 +6450,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
 	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
-	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"R\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"{\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xaa\a\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
+	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\"\xaa\a\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -5886,7 +6555,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xff\x01\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\xb2\x02\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -5895,7 +6564,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fchecked_unix\x18\x05 \x01(\x03R\vcheckedUnix\x12\x1a\n" +
 	"\bprovider\x18\x06 \x01(\tR\bprovider\x12'\n" +
 	"\x0fevidence_digest\x18\a \x01(\fR\x0eevidenceDigest\x12\x17\n" +
-	"\ahost_id\x18\b \x01(\tR\x06hostId\"\xe6\x01\n" +
+	"\ahost_id\x18\b \x01(\tR\x06hostId\x12\x14\n" +
+	"\x05bound\x18\t \x01(\tR\x05bound\x12\x1b\n" +
+	"\thas_value\x18\n" +
+	" \x01(\bR\bhasValue\"\x8b\x02\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -5904,7 +6576,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06p95_us\x18\x05 \x01(\x04R\x05p95Us\x12\x15\n" +
 	"\x06p99_us\x18\x06 \x01(\x04R\x05p99Us\x12%\n" +
 	"\x0ewindow_seconds\x18\a \x01(\rR\rwindowSeconds\x12\x1c\n" +
-	"\tabandoned\x18\b \x01(\x04R\tabandoned\"\xf8\x01\n" +
+	"\tabandoned\x18\b \x01(\x04R\tabandoned\x12#\n" +
+	"\rload_reported\x18\t \x01(\x04R\floadReported\"\xf8\x01\n" +
 	"\x17RegisterArtifactRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x10\n" +
@@ -6056,12 +6729,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
 	"\x06reason\x18\x03 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12%\n" +
 	"\x0econfig_version\x18\x04 \x01(\x04R\rconfigVersion\x12\x14\n" +
-	"\x05count\x18\x05 \x01(\x04R\x05count\"\xbb\x01\n" +
+	"\x05count\x18\x05 \x01(\x04R\x05count\"\xdc\x01\n" +
 	"\x0eWatcherSummary\x12\x1c\n" +
 	"\tconnected\x18\x01 \x01(\rR\tconnected\x12,\n" +
 	"\x12on_current_version\x18\x02 \x01(\rR\x10onCurrentVersion\x122\n" +
 	"\brejected\x18\x03 \x03(\v2\x16.dona.v1.AppliedConfigR\brejected\x12)\n" +
-	"\x10rejected_clients\x18\x04 \x01(\rR\x0frejectedClients\"\x81\x01\n" +
+	"\x10rejected_clients\x18\x04 \x01(\rR\x0frejectedClients\x12\x1f\n" +
+	"\vxds_clients\x18\x05 \x01(\rR\n" +
+	"xdsClients\"\x81\x01\n" +
 	"\aIngress\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1f\n" +
@@ -6114,7 +6789,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted*\x9b\x01\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted*\x90\x01\n" +
+	"\bFlagType\x12\x19\n" +
+	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
+	"\x10FLAG_TYPE_STRING\x10\x02\x12\x14\n" +
+	"\x10FLAG_TYPE_NUMBER\x10\x03\x12\x12\n" +
+	"\x0eFLAG_TYPE_JSON\x10\x04\x12\x15\n" +
+	"\x11FLAG_TYPE_SEGMENT\x10\x05*\x9b\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REASON_TARGETING_MATCH\x10\x01\x12\x10\n" +
@@ -6169,201 +6851,215 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_dona_v1_control_proto_goTypes = []any{
-	(Reason)(0),                          // 0: dona.v1.Reason
-	(Verdict)(0),                         // 1: dona.v1.Verdict
-	(ConfigSnapshot_Form)(0),             // 2: dona.v1.ConfigSnapshot.Form
-	(ConfigSnapshot_Section)(0),          // 3: dona.v1.ConfigSnapshot.Section
-	(TargetingRule_Operator)(0),          // 4: dona.v1.TargetingRule.Operator
-	(AuditEvent_Decision)(0),             // 5: dona.v1.AuditEvent.Decision
-	(ControlRolloutRequest_Action)(0),    // 6: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 7: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 8: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 9: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 10: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 11: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 12: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 13: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 14: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 15: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 16: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 17: dona.v1.ConfigSnapshot
-	(*Endpoint)(nil),                     // 18: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 19: dona.v1.VariantWeight
-	(*SetWeightsRequest)(nil),            // 20: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 21: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 22: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 23: dona.v1.FlagRule
-	(*TargetingRule)(nil),                // 24: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 25: dona.v1.SetFlagRequest
-	(*StatsBatch)(nil),                   // 26: dona.v1.StatsBatch
-	(*OpenCalls)(nil),                    // 27: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 28: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 29: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 30: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 31: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 32: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 33: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 34: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 35: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 36: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 37: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 38: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 39: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 40: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 41: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 42: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 43: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 44: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 45: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 46: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 47: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 48: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 49: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 50: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 51: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 52: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 53: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 54: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 55: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 56: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 57: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 58: dona.v1.IngressRules
-	(*SharedService)(nil),                // 59: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 60: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 61: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 62: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 63: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 64: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 65: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 66: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 67: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 68: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 69: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 70: dona.v1.AttestationReply
-	nil,                                  // 71: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 72: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 73: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 74: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 75: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 76: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 77: google.protobuf.Struct
+	(FlagType)(0),                        // 0: dona.v1.FlagType
+	(Reason)(0),                          // 1: dona.v1.Reason
+	(Verdict)(0),                         // 2: dona.v1.Verdict
+	(ConfigSnapshot_Form)(0),             // 3: dona.v1.ConfigSnapshot.Form
+	(ConfigSnapshot_Section)(0),          // 4: dona.v1.ConfigSnapshot.Section
+	(Condition_Operator)(0),              // 5: dona.v1.Condition.Operator
+	(TargetingRule_Operator)(0),          // 6: dona.v1.TargetingRule.Operator
+	(AuditEvent_Decision)(0),             // 7: dona.v1.AuditEvent.Decision
+	(ControlRolloutRequest_Action)(0),    // 8: dona.v1.ControlRolloutRequest.Action
+	(RolloutStatus_State)(0),             // 9: dona.v1.RolloutStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 10: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 11: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 12: dona.v1.EndpointHealth.State
+	(*Empty)(nil),                        // 13: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 14: dona.v1.EndpointHeartbeat
+	(*GetDrainStatusRequest)(nil),        // 15: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 16: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 17: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 18: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 19: dona.v1.ConfigSnapshot
+	(*Endpoint)(nil),                     // 20: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 21: dona.v1.VariantWeight
+	(*SetWeightsRequest)(nil),            // 22: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 23: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 24: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 25: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 26: dona.v1.FlagValue
+	(*Condition)(nil),                    // 27: dona.v1.Condition
+	(*Bucketing)(nil),                    // 28: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 29: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 30: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 31: dona.v1.SetFlagRequest
+	(*StatsBatch)(nil),                   // 32: dona.v1.StatsBatch
+	(*OpenCalls)(nil),                    // 33: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 34: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 35: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 36: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 37: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 38: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 39: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 40: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 41: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 42: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 43: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 44: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 45: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 46: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 47: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 48: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 49: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 50: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 51: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 52: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 53: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 54: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 55: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 56: dona.v1.StatusReply
+	(*CheckStatus)(nil),                  // 57: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 58: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 59: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 60: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 61: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 62: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 63: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 64: dona.v1.IngressRules
+	(*SharedService)(nil),                // 65: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 66: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 67: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 68: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 69: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 70: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 71: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 72: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 73: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 74: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 75: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 76: dona.v1.AttestationReply
+	nil,                                  // 77: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 78: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 79: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 80: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 81: dona.v1.Release.ConfigEntry
+	(*Plan)(nil),                         // 82: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 83: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	71, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	18, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	19, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	23, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	22, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	76, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	2,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	3,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	21, // 8: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	24, // 9: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	4,  // 10: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	23, // 11: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	28, // 12: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	29, // 13: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	30, // 14: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	31, // 15: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	28, // 16: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	27, // 17: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	0,  // 18: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	5,  // 19: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	35, // 20: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	34, // 21: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	77, // 22: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	6,  // 23: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	7,  // 24: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	38, // 25: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	34, // 26: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	1,  // 27: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	72, // 28: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	73, // 29: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	74, // 30: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	75, // 31: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	8,  // 32: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	33, // 33: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	8,  // 34: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	9,  // 35: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	22, // 36: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	77, // 37: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	77, // 38: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	17, // 39: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	37, // 40: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	39, // 41: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	45, // 42: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	55, // 43: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	56, // 44: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	59, // 45: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	54, // 46: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	53, // 47: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	51, // 48: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	52, // 49: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	10, // 50: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	22, // 51: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	77, // 52: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	77, // 53: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	0,  // 54: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	31, // 55: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	56, // 56: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	41, // 57: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	43, // 58: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	12, // 59: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	16, // 60: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	26, // 61: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	57, // 62: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	13, // 63: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	25, // 64: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	33, // 65: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	36, // 66: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	20, // 67: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	40, // 68: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	42, // 69: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	44, // 70: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	46, // 71: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	47, // 72: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	48, // 73: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	49, // 74: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	49, // 75: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	67, // 76: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	60, // 77: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	62, // 78: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	64, // 79: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	65, // 80: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	66, // 81: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	69, // 82: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	15, // 83: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	17, // 84: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	32, // 85: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	58, // 86: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	14, // 87: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	11, // 88: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	11, // 89: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	37, // 90: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	11, // 91: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	41, // 92: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	43, // 93: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	45, // 94: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	11, // 95: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	11, // 96: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	11, // 97: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	50, // 98: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	50, // 99: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	68, // 100: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	61, // 101: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	63, // 102: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	11, // 103: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	11, // 104: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	11, // 105: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	70, // 106: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	83, // [83:107] is the sub-list for method output_type
-	59, // [59:83] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	77, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	20, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	21, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	25, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	24, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	82, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	3,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	4,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	23, // 8: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	30, // 9: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,  // 10: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	26, // 11: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	27, // 12: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	5,  // 13: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	28, // 14: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	6,  // 15: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	27, // 16: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	29, // 17: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	28, // 18: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	25, // 19: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	34, // 20: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	35, // 21: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	36, // 22: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	37, // 23: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	34, // 24: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	33, // 25: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	1,  // 26: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	7,  // 27: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	41, // 28: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	40, // 29: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	83, // 30: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	8,  // 31: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	9,  // 32: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	44, // 33: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	40, // 34: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,  // 35: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	78, // 36: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	79, // 37: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	80, // 38: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	81, // 39: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	10, // 40: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	39, // 41: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	10, // 42: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	11, // 43: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	24, // 44: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	83, // 45: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	83, // 46: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	19, // 47: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	43, // 48: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	45, // 49: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	51, // 50: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	61, // 51: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	62, // 52: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	65, // 53: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	60, // 54: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	59, // 55: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	57, // 56: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	58, // 57: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	12, // 58: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	24, // 59: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	83, // 60: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	83, // 61: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,  // 62: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	37, // 63: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	62, // 64: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	47, // 65: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	49, // 66: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	14, // 67: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	18, // 68: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	32, // 69: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	63, // 70: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	15, // 71: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	31, // 72: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	39, // 73: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	42, // 74: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	22, // 75: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	46, // 76: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	48, // 77: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	50, // 78: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	52, // 79: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	53, // 80: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	54, // 81: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	55, // 82: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	55, // 83: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	73, // 84: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	66, // 85: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	68, // 86: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	70, // 87: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	71, // 88: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	72, // 89: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	75, // 90: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	17, // 91: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	19, // 92: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	38, // 93: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	64, // 94: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	16, // 95: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	13, // 96: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	13, // 97: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	43, // 98: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	13, // 99: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	47, // 100: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	49, // 101: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	51, // 102: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	13, // 103: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	13, // 104: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	13, // 105: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	56, // 106: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	56, // 107: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	74, // 108: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	67, // 109: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	69, // 110: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	13, // 111: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	13, // 112: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	13, // 113: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	76, // 114: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	91, // [91:115] is the sub-list for method output_type
+	67, // [67:91] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -6372,15 +7068,21 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[37].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[14].OneofWrappers = []any{
+		(*Condition_Attribute)(nil),
+		(*Condition_Segment)(nil),
+		(*Condition_Flag)(nil),
+		(*Condition_BasisPoints)(nil),
+	}
+	file_dona_v1_control_proto_msgTypes[26].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[41].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   65,
+			NumEnums:      13,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

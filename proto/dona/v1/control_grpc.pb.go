@@ -143,16 +143,19 @@ type ControlPlaneClient interface {
 	//
 	// Audit: none.
 	GetDrainStatus(ctx context.Context, in *GetDrainStatusRequest, opts ...grpc.CallOption) (*DrainStatus, error)
-	// Sets or deletes a flag, creating the service if needed. Setting the same rule again
-	// is a no-op.
+	// Sets or deletes a flag or segment, creating the service if needed. Setting the same
+	// rule again is a no-op.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
 	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
 	//     variant or values, or has an unknown operator or unsuitable values; patterns
-	//     exceed 10,000 steps; hash_version exceeds 1.
+	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
+	//     or is 2 on a flag whose extended fields were dropped.
 	//   - NOT_FOUND: the flag to delete does not exist.
-	//   - FAILED_PRECONDITION: expected_version does not match.
+	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
+	//     the change would leave a reference to a missing flag, segment or variant, a
+	//     cycle, or a flag with more than 256 direct and indirect references.
 	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
@@ -794,16 +797,19 @@ type ControlPlaneServer interface {
 	//
 	// Audit: none.
 	GetDrainStatus(context.Context, *GetDrainStatusRequest) (*DrainStatus, error)
-	// Sets or deletes a flag, creating the service if needed. Setting the same rule again
-	// is a no-op.
+	// Sets or deletes a flag or segment, creating the service if needed. Setting the same
+	// rule again is a no-op.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
 	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
 	//     variant or values, or has an unknown operator or unsuitable values; patterns
-	//     exceed 10,000 steps; hash_version exceeds 1.
+	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
+	//     or is 2 on a flag whose extended fields were dropped.
 	//   - NOT_FOUND: the flag to delete does not exist.
-	//   - FAILED_PRECONDITION: expected_version does not match.
+	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
+	//     the change would leave a reference to a missing flag, segment or variant, a
+	//     cycle, or a flag with more than 256 direct and indirect references.
 	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.

@@ -115,8 +115,8 @@ func (*ListPluginsRequest) Descriptor() ([]byte, []int) {
 type ListPluginsReply struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Plugins []*PluginStatus        `protobuf:"bytes,1,rep,name=plugins,proto3" json:"plugins,omitempty"`
-	// Installed plugins of the other hosts: host_id, kind, name, version, source, state
-	// and digest. Built-ins are omitted.
+	// Installed plugins of the other hosts: host_id, kind, name, version, source, state,
+	// reason, digest and last error. Built-ins are omitted.
 	OtherHosts    []*PluginStatus `protobuf:"bytes,2,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

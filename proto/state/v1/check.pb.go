@@ -635,13 +635,14 @@ func (x *CheckCap) GetClaims() uint64 {
 type ProxyHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Good checks in a row since it left AVAILABLE, as many as bring it back at most.
-	BasicGood     uint32          `protobuf:"varint,1,opt,name=basic_good,json=basicGood,proto3" json:"basic_good,omitempty"`
-	EgressGood    uint32          `protobuf:"varint,2,opt,name=egress_good,json=egressGood,proto3" json:"egress_good,omitempty"`
-	Denied        []*DeniedTarget `protobuf:"bytes,3,rep,name=denied,proto3" json:"denied,omitempty"` // by routing and URL
-	CheckedMs     int64           `protobuf:"varint,4,opt,name=checked_ms,json=checkedMs,proto3" json:"checked_ms,omitempty"`
-	LastError     string          `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"` // of the newest check that failed; empty once all is well
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BasicGood      uint32          `protobuf:"varint,1,opt,name=basic_good,json=basicGood,proto3" json:"basic_good,omitempty"`
+	EgressGood     uint32          `protobuf:"varint,2,opt,name=egress_good,json=egressGood,proto3" json:"egress_good,omitempty"`
+	Denied         []*DeniedTarget `protobuf:"bytes,3,rep,name=denied,proto3" json:"denied,omitempty"` // by routing and URL
+	CheckedMs      int64           `protobuf:"varint,4,opt,name=checked_ms,json=checkedMs,proto3" json:"checked_ms,omitempty"`
+	LastError      string          `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`                   // of the newest check that failed; empty once all is well
+	EjectedUntilMs int64           `protobuf:"varint,6,opt,name=ejected_until_ms,json=ejectedUntilMs,proto3" json:"ejected_until_ms,omitempty"` // it failed real traffic; checks cannot restore it before then
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ProxyHealth) Reset() {
@@ -707,6 +708,13 @@ func (x *ProxyHealth) GetLastError() string {
 		return x.LastError
 	}
 	return ""
+}
+
+func (x *ProxyHealth) GetEjectedUntilMs() int64 {
+	if x != nil {
+		return x.EjectedUntilMs
+	}
+	return 0
 }
 
 type DeniedTarget struct {
@@ -926,7 +934,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\atargets\x18\x01 \x01(\rR\atargets\x12\x1b\n" +
 	"\tbraked_ms\x18\x02 \x01(\x03R\bbrakedMs\"\"\n" +
 	"\bCheckCap\x12\x16\n" +
-	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xbb\x01\n" +
+	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xe5\x01\n" +
 	"\vProxyHealth\x12\x1d\n" +
 	"\n" +
 	"basic_good\x18\x01 \x01(\rR\tbasicGood\x12\x1f\n" +
@@ -936,7 +944,8 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
 	"checked_ms\x18\x04 \x01(\x03R\tcheckedMs\x12\x1d\n" +
 	"\n" +
-	"last_error\x18\x05 \x01(\tR\tlastError\":\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\x12(\n" +
+	"\x10ejected_until_ms\x18\x06 \x01(\x03R\x0eejectedUntilMs\":\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\"\xe3\x01\n" +

@@ -270,6 +270,9 @@ type HostPlugin struct {
 	Source        string                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
 	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	Digest        string                 `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`
+	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	LastError     string                 `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	LastErrorUnix int64                  `protobuf:"varint,9,opt,name=last_error_unix,json=lastErrorUnix,proto3" json:"last_error_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -344,6 +347,27 @@ func (x *HostPlugin) GetDigest() string {
 		return x.Digest
 	}
 	return ""
+}
+
+func (x *HostPlugin) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *HostPlugin) GetLastErrorUnix() int64 {
+	if x != nil {
+		return x.LastErrorUnix
+	}
+	return 0
 }
 
 type HostPlugins struct {
@@ -474,7 +498,7 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\bReplicas\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"*\n" +
 	"\x05Owner\x12!\n" +
-	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"\x94\x01\n" +
+	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"\xf3\x01\n" +
 	"\n" +
 	"HostPlugin\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -482,7 +506,11 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12\x16\n" +
 	"\x06source\x18\x04 \x01(\tR\x06source\x12\x14\n" +
 	"\x05state\x18\x05 \x01(\tR\x05state\x12\x16\n" +
-	"\x06digest\x18\x06 \x01(\tR\x06digest\"=\n" +
+	"\x06digest\x18\x06 \x01(\tR\x06digest\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\b \x01(\tR\tlastError\x12&\n" +
+	"\x0flast_error_unix\x18\t \x01(\x03R\rlastErrorUnix\"=\n" +
 	"\vHostPlugins\x12.\n" +
 	"\aplugins\x18\x01 \x03(\v2\x14.state.v1.HostPluginR\aplugins\"S\n" +
 	"\bJobLease\x12\x12\n" +

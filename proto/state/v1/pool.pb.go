@@ -245,13 +245,16 @@ type ProxyState struct {
 	Holder    string `protobuf:"bytes,17,opt,name=holder,proto3" json:"holder,omitempty"`
 	HeldEpoch uint64 `protobuf:"varint,18,opt,name=held_epoch,json=heldEpoch,proto3" json:"held_epoch,omitempty"` // ownership epoch of the expiry: views of it and later lack the proxy
 	// How its newest drain ended.
-	DrainedWorker  string               `protobuf:"bytes,19,opt,name=drained_worker,json=drainedWorker,proto3" json:"drained_worker,omitempty"`
-	DrainedEpoch   uint64               `protobuf:"varint,20,opt,name=drained_epoch,json=drainedEpoch,proto3" json:"drained_epoch,omitempty"` // assignment epoch
-	Drained        v1.DrainTicket_State `protobuf:"varint,21,opt,name=drained,proto3,enum=controlplane.v1.DrainTicket_State" json:"drained,omitempty"`
-	DrainedBarrier uint64               `protobuf:"varint,22,opt,name=drained_barrier,json=drainedBarrier,proto3" json:"drained_barrier,omitempty"`
-	ExtractionId   string               `protobuf:"bytes,23,opt,name=extraction_id,json=extractionId,proto3" json:"extraction_id,omitempty"` // EXTRACTED: by which
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	DrainedWorker   string               `protobuf:"bytes,19,opt,name=drained_worker,json=drainedWorker,proto3" json:"drained_worker,omitempty"`
+	DrainedEpoch    uint64               `protobuf:"varint,20,opt,name=drained_epoch,json=drainedEpoch,proto3" json:"drained_epoch,omitempty"` // assignment epoch
+	Drained         v1.DrainTicket_State `protobuf:"varint,21,opt,name=drained,proto3,enum=controlplane.v1.DrainTicket_State" json:"drained,omitempty"`
+	DrainedBarrier  uint64               `protobuf:"varint,22,opt,name=drained_barrier,json=drainedBarrier,proto3" json:"drained_barrier,omitempty"`
+	ExtractionId    string               `protobuf:"bytes,23,opt,name=extraction_id,json=extractionId,proto3" json:"extraction_id,omitempty"`                                           // EXTRACTED: by which
+	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                      // when its source last listed it; 0 = unknown or never
+	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                               // source reconciliation keeps it until then
+	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // from its list; they override the upstream's
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ProxyState) Reset() {
@@ -443,6 +446,27 @@ func (x *ProxyState) GetExtractionId() string {
 		return x.ExtractionId
 	}
 	return ""
+}
+
+func (x *ProxyState) GetListedMs() int64 {
+	if x != nil {
+		return x.ListedMs
+	}
+	return 0
+}
+
+func (x *ProxyState) GetImportedUntilMs() int64 {
+	if x != nil {
+		return x.ImportedUntilMs
+	}
+	return 0
+}
+
+func (x *ProxyState) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // pool/worker/<id>: a worker and its session. Index pool/workers, score 0: the ids.
@@ -1186,6 +1210,7 @@ type Want struct {
 	Upstreams      []string               `protobuf:"bytes,3,rep,name=upstreams,proto3" json:"upstreams,omitempty"`                                    // the preferred one first
 	Protocol       v1.Proxy_Protocol      `protobuf:"varint,4,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"` // UNSPECIFIED = any
 	MinRemainingMs int64                  `protobuf:"varint,5,opt,name=min_remaining_ms,json=minRemainingMs,proto3" json:"min_remaining_ms,omitempty"`
+	Labels         map[string]string      `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1253,6 +1278,13 @@ func (x *Want) GetMinRemainingMs() int64 {
 		return x.MinRemainingMs
 	}
 	return 0
+}
+
+func (x *Want) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // pool/extraction/<id>; index pool/extractions, by created_ms.
@@ -1532,7 +1564,7 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\bstrategy\x18\x03 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\"4\n" +
 	"\tPoolEpoch\x12'\n" +
-	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xa9\x06\n" +
+	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xe7\a\n" +
 	"\n" +
 	"ProxyState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -1563,7 +1595,13 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\rdrained_epoch\x18\x14 \x01(\x04R\fdrainedEpoch\x12<\n" +
 	"\adrained\x18\x15 \x01(\x0e2\".controlplane.v1.DrainTicket.StateR\adrained\x12'\n" +
 	"\x0fdrained_barrier\x18\x16 \x01(\x04R\x0edrainedBarrier\x12#\n" +
-	"\rextraction_id\x18\x17 \x01(\tR\fextractionId\"\xa6\x02\n" +
+	"\rextraction_id\x18\x17 \x01(\tR\fextractionId\x12\x1b\n" +
+	"\tlisted_ms\x18\x18 \x01(\x03R\blistedMs\x12*\n" +
+	"\x11imported_until_ms\x18\x19 \x01(\x03R\x0fimportedUntilMs\x128\n" +
+	"\x06labels\x18\x1a \x03(\v2 .state.v1.ProxyState.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x02\n" +
 	"\vWorkerState\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -1629,13 +1667,17 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\tShortfall\x12\x18\n" +
 	"\x05count\x18\x01 \x01(\rB\x02\x18\x01R\x05count\x12\x1d\n" +
 	"\buntil_ms\x18\x02 \x01(\x03B\x02\x18\x01R\auntilMs\x12$\n" +
-	"\x05wants\x18\x03 \x03(\v2\x0e.state.v1.WantR\x05wants\"\xbc\x01\n" +
+	"\x05wants\x18\x03 \x03(\v2\x0e.state.v1.WantR\x05wants\"\xab\x02\n" +
 	"\x04Want\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12\x1c\n" +
 	"\tupstreams\x18\x03 \x03(\tR\tupstreams\x12;\n" +
 	"\bprotocol\x18\x04 \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\x12(\n" +
-	"\x10min_remaining_ms\x18\x05 \x01(\x03R\x0eminRemainingMs\"\xcf\x01\n" +
+	"\x10min_remaining_ms\x18\x05 \x01(\x03R\x0eminRemainingMs\x122\n" +
+	"\x06labels\x18\x06 \x03(\v2\x1a.state.v1.Want.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcf\x01\n" +
 	"\n" +
 	"Extraction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
@@ -1670,7 +1712,7 @@ func file_state_v1_pool_proto_rawDescGZIP() []byte {
 	return file_state_v1_pool_proto_rawDescData
 }
 
-var file_state_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_state_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_state_v1_pool_proto_goTypes = []any{
 	(*PoolConfig)(nil),        // 0: state.v1.PoolConfig
 	(*RoutingSwitch)(nil),     // 1: state.v1.RoutingSwitch
@@ -1692,37 +1734,41 @@ var file_state_v1_pool_proto_goTypes = []any{
 	(*CredentialVersion)(nil), // 17: state.v1.CredentialVersion
 	nil,                       // 18: state.v1.PoolConfig.UpstreamsEntry
 	nil,                       // 19: state.v1.PoolConfig.RoutingsEntry
-	(*v1.UpstreamRef)(nil),    // 20: controlplane.v1.UpstreamRef
-	(*structpb.Struct)(nil),   // 21: google.protobuf.Struct
-	(v1.Proxy_Protocol)(0),    // 22: controlplane.v1.Proxy.Protocol
-	(v1.ProxyStatus_State)(0), // 23: controlplane.v1.ProxyStatus.State
-	(v1.DrainTicket_State)(0), // 24: controlplane.v1.DrainTicket.State
-	(*v1.RuntimeCounter)(nil), // 25: controlplane.v1.RuntimeCounter
-	(*v1.Proxy)(nil),          // 26: controlplane.v1.Proxy
+	nil,                       // 20: state.v1.ProxyState.LabelsEntry
+	nil,                       // 21: state.v1.Want.LabelsEntry
+	(*v1.UpstreamRef)(nil),    // 22: controlplane.v1.UpstreamRef
+	(*structpb.Struct)(nil),   // 23: google.protobuf.Struct
+	(v1.Proxy_Protocol)(0),    // 24: controlplane.v1.Proxy.Protocol
+	(v1.ProxyStatus_State)(0), // 25: controlplane.v1.ProxyStatus.State
+	(v1.DrainTicket_State)(0), // 26: controlplane.v1.DrainTicket.State
+	(*v1.RuntimeCounter)(nil), // 27: controlplane.v1.RuntimeCounter
+	(*v1.Proxy)(nil),          // 28: controlplane.v1.Proxy
 }
 var file_state_v1_pool_proto_depIdxs = []int32{
 	18, // 0: state.v1.PoolConfig.upstreams:type_name -> state.v1.PoolConfig.UpstreamsEntry
 	19, // 1: state.v1.PoolConfig.routings:type_name -> state.v1.PoolConfig.RoutingsEntry
-	20, // 2: state.v1.RoutingSwitch.upstreams:type_name -> controlplane.v1.UpstreamRef
-	21, // 3: state.v1.RoutingSwitch.strategy_config:type_name -> google.protobuf.Struct
-	22, // 4: state.v1.ProxyState.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	23, // 5: state.v1.ProxyState.state:type_name -> controlplane.v1.ProxyStatus.State
-	24, // 6: state.v1.ProxyState.drained:type_name -> controlplane.v1.DrainTicket.State
-	6,  // 7: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
-	6,  // 8: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
-	25, // 9: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
-	11, // 10: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
-	6,  // 11: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
-	13, // 12: state.v1.Shortfall.wants:type_name -> state.v1.Want
-	22, // 13: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	15, // 14: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
-	26, // 15: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
-	1,  // 16: state.v1.PoolConfig.RoutingsEntry.value:type_name -> state.v1.RoutingSwitch
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	22, // 2: state.v1.RoutingSwitch.upstreams:type_name -> controlplane.v1.UpstreamRef
+	23, // 3: state.v1.RoutingSwitch.strategy_config:type_name -> google.protobuf.Struct
+	24, // 4: state.v1.ProxyState.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	25, // 5: state.v1.ProxyState.state:type_name -> controlplane.v1.ProxyStatus.State
+	26, // 6: state.v1.ProxyState.drained:type_name -> controlplane.v1.DrainTicket.State
+	20, // 7: state.v1.ProxyState.labels:type_name -> state.v1.ProxyState.LabelsEntry
+	6,  // 8: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
+	6,  // 9: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
+	27, // 10: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
+	11, // 11: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
+	6,  // 12: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
+	13, // 13: state.v1.Shortfall.wants:type_name -> state.v1.Want
+	24, // 14: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	21, // 15: state.v1.Want.labels:type_name -> state.v1.Want.LabelsEntry
+	15, // 16: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
+	28, // 17: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
+	1,  // 18: state.v1.PoolConfig.RoutingsEntry.value:type_name -> state.v1.RoutingSwitch
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_pool_proto_init() }
@@ -1736,7 +1782,7 @@ func file_state_v1_pool_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_pool_proto_rawDesc), len(file_state_v1_pool_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -161,7 +161,7 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 // byFlags evaluates the flags in order and returns the variant of the first that
 // gives a usable one, or -1.
 func (p *Program) byFlags(req *Request, row *bucket.Row, v *View, res *Result, trace *Trace) int32 {
-	if len(p.flags) == 0 {
+	if p.routing == 0 {
 		return -1
 	}
 	var facts [maxFacts]fact
@@ -174,7 +174,7 @@ func (p *Program) byFlags(req *Request, row *bucket.Row, v *View, res *Result, t
 			between := (uint64(1)<<i - 1) &^ (uint64(1)<<begin - 1)
 			res.Missed |= between & w.on
 			if trace != nil {
-				trace.passed(p.flags[begin:i], req)
+				trace.passed(p, p.flags[begin:i], req)
 			}
 			if begin = i; i == w.flags {
 				break
@@ -185,7 +185,7 @@ func (p *Program) byFlags(req *Request, row *bucket.Row, v *View, res *Result, t
 			begin++
 		}
 	}
-	for i := begin; i < len(p.flags); i++ {
+	for i := begin; i < p.routing; i++ {
 		if variant := p.byFlag(i, req, &facts, row, v, res, trace); variant >= 0 {
 			return variant
 		}
@@ -209,12 +209,12 @@ func (p *Program) byFlag(i int, req *Request, facts *[maxFacts]fact, row *bucket
 			res.Missed |= 1 << i
 		}
 		if trace != nil {
-			trace.flagMissed(f, req)
+			trace.flagMissed(p, f, req)
 		}
 	case hit.variant < 0 || p.variants[hit.variant].quarantined || v.pools[hit.variant] == nil:
 		// The flag named a variant that cannot serve: the next flag decides.
 		if trace != nil {
-			trace.flagUnusable(p, f, hit)
+			trace.flagUnusable(p, f, hit, req)
 		}
 	default:
 		res.Flag, res.Kind, res.Reason = int32(i), hit.kind, donav1.Reason_REASON_TARGETING_MATCH

@@ -292,7 +292,7 @@ func TestExposures(t *testing.T) {
 
 func TestTypeErrorsAreCounted(t *testing.T) {
 	s := snapshot(t)
-	s.Flags = []*donav1.FlagRule{targeting("a", "country", opIn, "v2", "1"), targeting("b", "country", opNotIn, "v2", "1")}
+	s.Flags = []*donav1.FlagRule{targeting("a", "country", opIn, "v2", "CH"), targeting("b", "country", opNotIn, "v2", "CH")}
 	p, err := decide.Compile(s, nil)
 	if err != nil {
 		t.Fatal(err)

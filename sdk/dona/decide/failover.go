@@ -5,6 +5,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // Failover picks an untried endpoint after an attempt on variant from has failed.
@@ -71,13 +72,11 @@ func (c *compiler) routes(quarantined []string) {
 	for _, w := range c.p.weights {
 		routed[w.name] = w.weight > 0 || w.standby
 	}
-	for i := range c.p.flags {
-		f := &c.p.flags[i]
-		if f.off == offNot && f.limit > 0 {
-			routed[f.name] = true
-		}
-		for j := range f.rules {
-			routed[f.rules[j].name] = true
+	for i := range c.p.routing {
+		if f := &c.p.flags[i]; f.off == offNot {
+			for _, name := range flagrule.Selects(f.source) {
+				routed[name] = true
+			}
 		}
 	}
 	for _, name := range quarantined {

@@ -6,20 +6,26 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/match"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // flag is a prepared flag rule.
 type flag struct {
-	rules   []rule
-	limit   uint32 // first bucket outside the cohort
-	variant int32  // of the rollout; -1 = a variant that no endpoint has
-	slot    int32  // of the key among those prepared; -1 = hashed when asked for
-	off     off
+	rules    []rule
+	limit    uint32 // first bucket outside the cohort
+	variant  int32  // of the rollout; -1 = a variant that no endpoint has
+	slot     int32  // of the key among those prepared; -1 = hashed when asked for
+	off      off
+	kind     donav1.FlagType
+	extended *extended // replaces rules
 
-	key  string
-	why  string // why it is broken
-	name string
+	key    string
+	why    string // why it is broken
+	name   string
+	source *donav1.FlagRule // without rules if the flag is disabled
 }
+
+func (f *flag) routes() bool { return f.kind == donav1.FlagType_FLAG_TYPE_UNSPECIFIED }
 
 // off says that a flag takes no part.
 type off uint8
@@ -37,6 +43,7 @@ type rule struct {
 	values   []uint32
 	set      map[uint32]struct{} // instead of values when there are many
 	matcher  *match.Matcher      // of the operators that are more than a look-up
+	scalars  *match.Matcher      // of the others, for booleans and numbers
 	variant  int32
 
 	attribute string
@@ -114,10 +121,17 @@ type hit struct {
 	kind    Kind // KindNone, KindFlagTargeting, KindFlagRollout
 	variant int32
 	rule    int32
+	outcome int32 // extended flags only
 }
 
 // evaluate gives the first targeting rule that matches, else the rollout.
 func (p *Program) evaluate(f *flag, req *Request, facts *[maxFacts]fact, row *bucket.Row, typeErrors *uint16) hit {
+	if f.extended != nil {
+		e := evaluation{req, row.Unit(), *typeErrors}
+		h := p.selectOutcome(f, &e)
+		*typeErrors = e.typeErrors
+		return h
+	}
 	for i := range f.rules {
 		r := &f.rules[i]
 		var seen fact
@@ -127,17 +141,17 @@ func (p *Program) evaluate(f *flag, req *Request, facts *[maxFacts]fact, row *bu
 			seen = p.fact(find(req.Attributes, r.attribute))
 		}
 		var matched bool
-		if r.matcher == nil {
-			matched = r.matches(seen, typeErrors)
+		if r.matcher == nil && seen.kind == attributeString {
+			matched = r.matches(seen.value)
 		} else if seen.kind != attributeNone {
 			matched = r.judges(find(req.Attributes, r.attribute), typeErrors)
 		}
 		if matched {
-			return hit{KindFlagTargeting, r.variant, int32(i)}
+			return hit{kind: KindFlagTargeting, variant: r.variant, rule: int32(i)}
 		}
 	}
 	if f.limit >= bucket.Buckets || f.limit > 0 && req.Unit != "" && f.bucket(row) < f.limit {
-		return hit{KindFlagRollout, f.variant, -1}
+		return hit{kind: KindFlagRollout, variant: f.variant, rule: -1}
 	}
 	return hit{}
 }
@@ -163,7 +177,7 @@ func (c *compiler) keys() {
 	for i := range p.flags {
 		f := &p.flags[i]
 		f.slot = -1
-		if f.off == offNot && f.limit > 0 && f.limit < bucket.Buckets && len(keys) <= maxPrepared {
+		if f.off == offNot && f.extended == nil && f.limit > 0 && f.limit < bucket.Buckets && len(keys) <= maxPrepared {
 			f.slot = int32(len(keys))
 			keys = append(keys, f.key)
 		}
@@ -171,22 +185,12 @@ func (c *compiler) keys() {
 	p.keys = bucket.NewTable(keys)
 }
 
-// matches applies a rule without a matcher. A missing attribute matches nothing, NOT_IN
-// included; so does one of the wrong type, which is counted.
-func (r *rule) matches(f fact, typeErrors *uint16) bool {
-	switch {
-	case f.kind == attributeNone:
-		return false
-	case r.operator == donav1.TargetingRule_OPERATOR_EXISTS:
-		return true
-	case f.kind != attributeString:
-		countUp(typeErrors)
-		return false
-	}
-	return r.has(f.value) == (r.operator == donav1.TargetingRule_OPERATOR_IN)
+// matches applies a rule without a matcher to the number of a string.
+func (r *rule) matches(value uint32) bool {
+	return r.operator == donav1.TargetingRule_OPERATOR_EXISTS || r.has(value) == (r.operator == donav1.TargetingRule_OPERATOR_IN)
 }
 
-// judges applies a rule with a matcher to an attribute that is there.
+// judges applies a rule to an attribute that the tables do not cover, and counts a type error.
 func (r *rule) judges(a *Attribute, typeErrors *uint16) bool {
 	verdict := r.verdict(a)
 	if verdict == match.WrongType {
@@ -196,15 +200,22 @@ func (r *rule) judges(a *Attribute, typeErrors *uint16) bool {
 }
 
 func (r *rule) verdict(a *Attribute) match.Verdict {
+	if r.matcher == nil {
+		return a.test(r.scalars)
+	}
+	return a.test(r.matcher)
+}
+
+func (a *Attribute) test(m *match.Matcher) match.Verdict {
 	switch a.kind {
 	case attributeString:
-		return r.matcher.Text(a.text)
+		return m.Text(a.text)
 	case attributeInt:
-		return r.matcher.Int(a.number)
+		return m.Int(a.number)
 	case attributeFloat:
-		return r.matcher.Float(a.real)
+		return m.Float(a.real)
 	}
-	return match.WrongType
+	return m.Bool(a.number != 0)
 }
 
 func countUp(n *uint16) {
@@ -232,24 +243,29 @@ func (r *rule) has(value uint32) bool {
 // flag prepares a rule and never fails: a rule that cannot be followed switches its flag off
 // and leaves the others alone.
 func (c *compiler) flag(f *donav1.FlagRule) flag {
-	out := flag{key: f.GetFlag(), limit: f.GetRolloutPercent()*bucket.PerPercent + f.GetRolloutFraction(),
+	out := flag{key: f.GetFlag(), kind: f.GetType(), source: f, limit: f.GetRolloutPercent()*bucket.PerPercent + f.GetRolloutFraction(),
 		name: f.GetRolloutVariant(), variant: c.variant(f.GetRolloutVariant())}
 	if f.GetDisabled() {
-		out.off = offDisabled
-		return out
+		return c.disabledFlag(f)
 	}
-	broken := func(format string, args ...any) flag {
-		return flag{key: f.GetFlag(), off: offBroken, why: fmt.Sprintf(format, args...)}
-	}
+	broken := func(format string, args ...any) flag { return brokenFlag(f, format, args...) }
+	isExtended := flagrule.Extended(f)
 	switch {
-	case f.GetHashVersion() > 1:
-		return broken("unsupported hash_version %d; this client supports 1", f.GetHashVersion())
+	case f.GetHashVersion() > flagrule.ExtendedHashVersion, f.GetHashVersion() == flagrule.ExtendedHashVersion && !isExtended:
+		return broken("unsupported hash_version %d; this client supports 1, and 2 in extended flags", f.GetHashVersion())
 	case f.GetRolloutPercent() > 100:
 		return broken("rollout_percent must be between 0 and 100, got %d", f.GetRolloutPercent())
 	case f.GetRolloutFraction() >= bucket.PerPercent || out.limit > bucket.Buckets:
 		return broken("rollout_fraction must be between 0 and 99, and 0 at 100%%, got %d", f.GetRolloutFraction())
 	case out.limit > 0 && f.GetRolloutVariant() == "":
 		return broken("rollout_variant is empty at %g%%", percent(out.limit))
+	}
+	if isExtended {
+		var err error
+		if out.extended, err = c.extended(f); err != nil {
+			return broken("%s", err)
+		}
+		return out
 	}
 	matchers, err := match.Compile(f.GetTargeting())
 	if err != nil {
@@ -263,6 +279,7 @@ func (c *compiler) flag(f *donav1.FlagRule) flag {
 		}
 		r.slot = c.slot(r.attribute)
 		if r.matcher == nil {
+			r.scalars = match.Scalars(t)
 			for _, text := range r.texts {
 				r.values = append(r.values, c.value(text))
 			}
@@ -276,6 +293,23 @@ func (c *compiler) flag(f *donav1.FlagRule) flag {
 		out.rules = append(out.rules, r)
 	}
 	return out
+}
+
+// disabledFlag drops a flag's rules, so that the kill switch works even if they are invalid.
+func (c *compiler) disabledFlag(f *donav1.FlagRule) flag {
+	f = &donav1.FlagRule{Flag: f.Flag, Version: f.Version, Disabled: true, Type: f.Type, Values: f.Values, DefaultVariant: f.DefaultVariant}
+	out := flag{key: f.Flag, kind: f.Type, source: f, off: offDisabled}
+	if !out.routes() {
+		var err error
+		if out.extended, err = c.extended(f); err != nil {
+			return brokenFlag(f, "%s", err)
+		}
+	}
+	return out
+}
+
+func brokenFlag(f *donav1.FlagRule, format string, args ...any) flag {
+	return flag{key: f.GetFlag(), kind: f.GetType(), source: f, off: offBroken, why: fmt.Sprintf(format, args...)}
 }
 
 // slot returns the place of an attribute among the facts.

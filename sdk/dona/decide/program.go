@@ -14,15 +14,16 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
-// Program is a compiled snapshot. It is immutable to its users, keeps no message
-// of the snapshot, and is safe for concurrent use.
+// Program is a compiled snapshot. It is immutable to its users and safe for concurrent
+// use. It refers to the snapshot's plan and flags, which must not be changed.
 type Program struct {
 	service     string
 	version     uint64
 	endpoints   []Endpoint
 	details     []detail
 	variants    []variant
-	flags       []flag           // sorted by key bytes
+	flags       []flag           // routing flags first, sorted by key bytes
+	routing     int              // number of routing flags
 	byKey       map[string]int32 // index in flags
 	screen      screen
 	names       []string          // attributes that rules ask for, by slot
@@ -202,16 +203,20 @@ func (c *compiler) flags(s *donav1.ConfigSnapshot) error {
 	for _, f := range s.GetFlags() {
 		c.p.flags = append(c.p.flags, c.flag(f))
 	}
-	slices.SortFunc(c.p.flags, func(a, b flag) int { return cmp.Compare(a.key, b.key) })
-	for i := range c.p.flags {
-		if i > 0 && c.p.flags[i].key == c.p.flags[i-1].key {
-			return fmt.Errorf("duplicate flag %q", c.p.flags[i].key)
-		}
-	}
+	slices.SortFunc(c.p.flags, func(a, b flag) int {
+		return cmp.Or(cmp.Compare(uint32(a.kind), uint32(b.kind)), cmp.Compare(a.key, b.key))
+	})
 	c.p.byKey = make(map[string]int32, len(c.p.flags))
 	for i := range c.p.flags {
-		c.p.byKey[c.p.flags[i].key] = int32(i)
+		f := &c.p.flags[i]
+		if _, twice := c.p.byKey[f.key]; twice {
+			return fmt.Errorf("duplicate flag %q", f.key)
+		}
+		if c.p.byKey[f.key] = int32(i); f.routes() {
+			c.p.routing++
+		}
 	}
+	c.p.link()
 	c.keys()
 	c.screen()
 	return nil
@@ -268,10 +273,14 @@ func (p *Program) newPool(members []int32) *pool {
 	return &pool{picker: picker, members: members}
 }
 
-// FlagVariant returns the variant that the deciding flag of a Result gave.
+// FlagVariant returns the variant that the deciding flag of a Result gave. For a value
+// flag, pass FlagResult.ValueIndex as endpoint.
 func (p *Program) FlagVariant(flag, endpoint int32) string {
 	if flag < 0 || endpoint < 0 {
 		return ""
+	}
+	if f := &p.flags[flag]; !f.routes() {
+		return f.extended.outcomes[endpoint].name
 	}
 	return p.endpoints[endpoint].Variant
 }

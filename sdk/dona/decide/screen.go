@@ -14,7 +14,7 @@ import (
 type screen struct {
 	flags  int      // how many it covers: all, or the first 64
 	on     uint64   // take part
-	always uint64   // take everyone: 100 percent
+	always uint64   // must be evaluated: 100 percent, or extended
 	values int      // width of a row of hits
 	hits   []uint64 // by slot, then by number of the value (0 = one that no rule names)
 	asks   []uint64 // by slot: have a rule on the attribute
@@ -35,7 +35,7 @@ const maxHits = 1 << 15
 // screen prepares the screen, or nothing when the rules are too many for it.
 func (c *compiler) screen() {
 	p := c.p
-	s := screen{flags: min(64, len(p.flags)), values: len(p.values) + 1}
+	s := screen{flags: min(64, p.routing), values: len(p.values) + 1}
 	if len(p.names)*s.values > maxHits {
 		return
 	}
@@ -62,13 +62,13 @@ func (c *compiler) screen() {
 				continue
 			}
 			for v := range row {
-				if r.matcher != nil || r.matches(fact{attributeString, uint32(v)}, nil) {
+				if r.matcher != nil || r.matches(uint32(v)) {
 					row[v] |= bit
 				}
 			}
 		}
 		switch {
-		case f.limit >= bucket.Buckets:
+		case f.limit >= bucket.Buckets, f.extended != nil:
 			s.always |= bit
 		case f.limit > 0:
 			s.limits = append(s.limits, f.limit)

@@ -112,17 +112,21 @@ func (t *Trace) flagOff(f *flag) {
 }
 
 // passed notes flags that do not take the request.
-func (t *Trace) passed(flags []flag, req *Request) {
+func (t *Trace) passed(p *Program, flags []flag, req *Request) {
 	for i := range flags {
 		if f := &flags[i]; f.off != offNot {
 			t.flagOff(f)
 		} else {
-			t.flagMissed(f, req)
+			t.flagMissed(p, f, req)
 		}
 	}
 }
 
-func (t *Trace) flagMissed(f *flag, req *Request) {
+func (t *Trace) flagMissed(p *Program, f *flag, req *Request) {
+	if f.extended != nil {
+		t.add("flag "+f.key, "no match: REASON_DEFAULT", p.explainRules(f, req)...)
+		return
+	}
 	t.add("flag "+f.key, "no match: REASON_DEFAULT", append(f.mistyped(req), f.cohort(req))...)
 }
 
@@ -140,7 +144,7 @@ func (f *flag) mistyped(req *Request) (lines []string) {
 			if r.verdict(a) == match.WrongType {
 				takes = r.matcher.Takes()
 			}
-		case r.operator != donav1.TargetingRule_OPERATOR_EXISTS && a.kind != attributeString:
+		case a.kind != attributeString && r.verdict(a) == match.WrongType:
 			takes = "a string"
 		}
 		if takes != "" {
@@ -152,12 +156,20 @@ func (f *flag) mistyped(req *Request) (lines []string) {
 
 func (r *rule) operatorName() string { return strings.TrimPrefix(r.operator.String(), "OPERATOR_") }
 
-func (t *Trace) flagUnusable(p *Program, f *flag, h hit) {
-	t.add("flag "+f.key, fmt.Sprintf("selects %s, which %s: REASON_ERROR, flag skipped", f.given(h), p.unusable(h)))
+func (t *Trace) flagUnusable(p *Program, f *flag, h hit, req *Request) {
+	var detail []string
+	if f.extended != nil {
+		detail = p.explainRules(f, req)
+	}
+	t.add("flag "+f.key, fmt.Sprintf("selects %s, which %s: REASON_ERROR, flag skipped", f.given(h), p.unusable(h)), detail...)
 }
 
 func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
 	name := p.variants[h.variant].name
+	if f.extended != nil {
+		t.add("flag "+f.key, "selects "+name+": "+h.reason().String(), p.explainRules(f, req)...)
+		return
+	}
 	if h.kind == KindFlagTargeting {
 		r := &f.rules[h.rule]
 		rule := fmt.Sprintf("targeting[%d]: %s %s", h.rule, r.attribute, r.operatorName())

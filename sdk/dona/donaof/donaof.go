@@ -6,10 +6,10 @@
 //	flags := openfeature.NewClient("shop")
 //	variant, err := flags.StringValue(ctx, "new-checkout", "v1", openfeature.NewEvaluationContext(userID, attributes))
 //
-// A flag of Dona gives a variant. As a string that is its name; as a boolean, an
-// integer or a float it is what the name spells ("true", "off", "10", "0.5"); and
-// Config.Values can give each variant any value, objects too. What a flag does not
-// decide is the caller's default.
+// A value flag returns its typed value, or its default if nothing matches or it is
+// disabled. A routing flag returns the name of a variant that has an eligible endpoint,
+// read as the requested type or mapped by Config.Values. If a flag yields neither, the
+// caller's default applies.
 //
 // The targeting key is the unit, and the other strings, numbers, booleans and times
 // of the evaluation context are attributes. Each evaluation for a targeting key is
@@ -19,8 +19,8 @@
 //	TARGETING_MATCH  a rule decided
 //	SPLIT            the unit is in the cohort
 //	DEFAULT          no rule decided, and the flag gives its variant to everybody
-//	                 else; or it gives nothing: the caller's default
-//	DISABLED         the flag is switched off: the caller's default
+//	                 else, or falls back to a default
+//	DISABLED         the flag is disabled
 //	STALE            decided, and no host confirms the flags at the moment
 //	ERROR            see the error code: FLAG_NOT_FOUND, TYPE_MISMATCH,
 //	                 INVALID_CONTEXT (a unit that cannot be one), PROVIDER_NOT_READY,
@@ -40,20 +40,21 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
-
-// staleReason is a reason of OpenFeature that its Go SDK has no name for.
-const staleReason of.Reason = "STALE"
 
 // Config says what variants mean and who is asked for.
 type Config struct {
-	// Values are the values of flags' variants: flag, variant, value. Numbers may be
+	// Values are the values of routing flags' variants: flag, variant, value. Numbers may be
 	// of any Go type that fits. A flag in it has to have each variant that it may
 	// give; a flag that is not in it has the names of its variants as values.
 	Values map[string]map[string]any
 	// Request turns an evaluation context into a request; nil = as the package
 	// comment says. It is for regions, and for attributes of other types.
 	Request func(of.FlattenedContext) dona.Request
+	// InitTimeout limits the wait for the first snapshot if the context has no deadline.
+	// 0 = 10 s; a negative value waits indefinitely.
+	InitTimeout time.Duration
 }
 
 // Provider evaluates the flags of one service. It belongs to who closes the client;
@@ -85,27 +86,28 @@ func (p *Provider) Metadata() of.Metadata { return of.Metadata{Name: "dona"} }
 // Hooks returns none.
 func (p *Provider) Hooks() []of.Hook { return nil }
 
-// BooleanEvaluation reads true, on, false and off from a variant's name.
+// BooleanEvaluation returns a boolean value, or reads true, on, false or off from a
+// routing variant's name.
 func (p *Provider) BooleanEvaluation(ctx context.Context, flag string, otherwise bool, c of.FlattenedContext) of.BoolResolutionDetail {
 	return evaluate(ctx, p, flag, otherwise, c, boolean)
 }
 
-// StringEvaluation gives a variant's name.
+// StringEvaluation returns a string value or a routing variant's name.
 func (p *Provider) StringEvaluation(ctx context.Context, flag string, otherwise string, c of.FlattenedContext) of.StringResolutionDetail {
 	return evaluate(ctx, p, flag, otherwise, c, text)
 }
 
-// FloatEvaluation reads a number from a variant's name.
+// FloatEvaluation returns a number, or reads one from a routing variant's name.
 func (p *Provider) FloatEvaluation(ctx context.Context, flag string, otherwise float64, c of.FlattenedContext) of.FloatResolutionDetail {
 	return evaluate(ctx, p, flag, otherwise, c, float)
 }
 
-// IntEvaluation reads a whole number from a variant's name.
+// IntEvaluation returns an integer, or reads one from a routing variant's name.
 func (p *Provider) IntEvaluation(ctx context.Context, flag string, otherwise int64, c of.FlattenedContext) of.IntResolutionDetail {
 	return evaluate(ctx, p, flag, otherwise, c, integer)
 }
 
-// ObjectEvaluation gives what Config.Values has; a name alone is no object. The
+// ObjectEvaluation returns a JSON value or an object from Config.Values. The
 // value is shared and must not be changed.
 func (p *Provider) ObjectEvaluation(ctx context.Context, flag string, otherwise any, c of.FlattenedContext) of.InterfaceResolutionDetail {
 	return evaluate(ctx, p, flag, otherwise, c, object)
@@ -131,32 +133,21 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 		return fail(of.NewProviderFatalResolutionError(err.Error()))
 	}
 	out.FlagMetadata = of.FlagMetadata{"dona.config.version": fmt.Sprint(e.ConfigVersion)}
-	switch e.Reason {
-	case donav1.Reason_REASON_ERROR:
+	if e.Reason == donav1.Reason_REASON_ERROR {
 		problem := fmt.Sprintf("flag %s of service %s: %s", flag, p.service.Name(), e.Problem)
 		if e.Broken {
 			return fail(of.NewParseErrorResolutionError(problem))
 		}
 		return fail(of.NewGeneralResolutionError(problem))
-	case donav1.Reason_REASON_DISABLED:
-		out.Reason = of.DisabledReason
-		return out
-	case donav1.Reason_REASON_TARGETING_MATCH:
-		out.Reason = of.TargetingMatchReason
-	case donav1.Reason_REASON_SPLIT:
-		switch {
-		case !e.Everyone:
-			out.Reason = of.SplitReason
-		case e.Ruled:
-			out.Reason = of.DefaultReason
-		default:
-			out.Reason = of.StaticReason
-		}
-	default:
-		out.Reason = of.DefaultReason
 	}
-	if e.Stale {
-		out.Reason = staleReason
+	out.Reason = of.Reason(flagrule.OpenFeatureReason(e.Reason, e.Everyone, e.Ruled, e.Stale))
+	if e.Value != nil {
+		got, ok := read(e.Value.Any(), true)
+		if !ok {
+			return fail(of.NewTypeMismatchResolutionError(fmt.Sprintf("flag %s has the value %.64s, which is not of the requested type", flag, e.Value.JSON())))
+		}
+		out.Value, out.Variant = got, e.Variant
+		return out
 	}
 	if e.Variant == "" {
 		return out

@@ -65,6 +65,10 @@ func TestReasonsAndErrors(t *testing.T) {
 	if d := p.IntEvaluation(t.Context(), "ten", 1, nil); d.Value != 10 || d.Variant != "10" {
 		t.Errorf("a number by its name: %+v", d)
 	}
+	mapped := donaof.New(s, donaof.Config{Values: map[string]map[string]any{"all": {"v1": []int{7}}}})
+	if d := mapped.ObjectEvaluation(t.Context(), "all", nil, nil); fmt.Sprint(d.Value) != "[7]" || d.Variant != "v1" {
+		t.Errorf("an object from Config.Values: %+v", d)
+	}
 	if d := p.FloatEvaluation(t.Context(), "ten", 1, nil); d.Value != 10 {
 		t.Errorf("a number by its name: %+v", d)
 	}
@@ -115,6 +119,11 @@ func TestEvents(t *testing.T) {
 	if err := none.InitWithContext(ctx, of.EvaluationContext{}); !errors.As(err, &notReady) || notReady.ErrorCode != of.ProviderNotReadyCode {
 		t.Errorf("without a host: %v", err)
 	}
+	impatient := donaof.New(away.Service("shop"), donaof.Config{InitTimeout: time.Millisecond})
+	defer impatient.Shutdown()
+	if err := impatient.Init(of.EvaluationContext{}); !errors.As(err, &notReady) || notReady.ErrorCode != of.ProviderNotReadyCode {
+		t.Errorf("without a host or a deadline: %v", err)
+	}
 	if d := none.StringEvaluation(t.Context(), "all", "mine", nil); d.Value != "mine" || d.ResolutionDetail().ErrorCode != of.ProviderNotReadyCode {
 		t.Errorf("without a host: %+v", d)
 	}
@@ -126,10 +135,13 @@ func TestEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Shutdown()
+	// An endpoint that changes no result causes no event.
+	donatest.Register(t, h.Dial(t), dona.OwnEndpoint{Service: "shop", ID: "second", Address: "127.0.0.1:20001", Variant: "v1", Region: "eu"})
+	donatest.Until(t, "the client has both endpoints", func() bool { all, _ := s.Endpoints(); return len(all) == 2 })
 	if _, err := h.Admin.SetFlag(t.Context(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Flag: "more", Service: "shop", RolloutVariant: "v1"}}); err != nil {
 		t.Fatal(err)
 	}
-	if e := <-p.EventChannel(); e.EventType != of.ProviderConfigChange {
+	if e := <-p.EventChannel(); e.EventType != of.ProviderConfigChange || fmt.Sprint(e.FlagChanges) != "[more]" {
 		t.Errorf("a new flag: %+v", e)
 	}
 	h.Stop()

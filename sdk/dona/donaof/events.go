@@ -1,9 +1,12 @@
 package donaof
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
+	"time"
 
 	of "github.com/open-feature/go-sdk/openfeature"
 
@@ -18,16 +21,23 @@ type watch struct {
 	ended     chan struct{}
 }
 
-// Init waits until the flags are there, without a bound: use InitWithContext, as
-// OpenFeature does, for one.
+const defaultInitTimeout = 10 * time.Second
+
+// Init waits for the flags for at most Config.InitTimeout.
 func (p *Provider) Init(c of.EvaluationContext) error {
 	return p.InitWithContext(context.Background(), c)
 }
 
-// InitWithContext waits until the flags are there or ctx ends. In the latter case
+// InitWithContext waits until the flags are there or ctx ends, after
+// Config.InitTimeout if it has no deadline. In the latter case
 // the provider goes on to wait, and tells when it is ready, until Shutdown. An error
 // with PROVIDER_FATAL says that this is in vain.
 func (p *Provider) InitWithContext(ctx context.Context, _ of.EvaluationContext) error {
+	if _, bounded := ctx.Deadline(); !bounded && p.config.InitTimeout >= 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, cmp.Or(p.config.InitTimeout, defaultInitTimeout))
+		defer cancel()
+	}
 	w := &p.watch
 	w.mu.Lock()
 	shutdowns := w.shutdowns
@@ -42,7 +52,7 @@ func (p *Provider) InitWithContext(ctx context.Context, _ of.EvaluationContext) 
 		var told context.Context
 		told, w.cancel = context.WithCancel(context.Background())
 		w.ended = make(chan struct{})
-		go p.tell(told, w.ended, err == nil, p.service.Status().Version)
+		go p.tell(told, w.ended, err == nil, p.service.FlagFingerprints())
 	}
 	if err != nil {
 		return &of.ProviderInitError{ErrorCode: of.ProviderNotReadyCode, Message: err.Error()}
@@ -69,17 +79,17 @@ func (p *Provider) ShutdownWithContext(context.Context) error {
 	return nil
 }
 
-// EventChannel gives PROVIDER_CONFIGURATION_CHANGED for each new snapshot,
+// EventChannel gives PROVIDER_CONFIGURATION_CHANGED with the flags that a snapshot affects,
 // PROVIDER_STALE when no host confirms it, and PROVIDER_READY when one does again, or
 // for the first time after an Init that did not wait for it.
 func (p *Provider) EventChannel() <-chan of.Event { return p.events }
 
-// tell sends events from Init on, which has seen version, or no flags at all.
-func (p *Provider) tell(ctx context.Context, ended chan<- struct{}, ready bool, version uint64) {
+// tell sends events from Init on, which has seen the fingerprints in seen.
+func (p *Provider) tell(ctx context.Context, ended chan<- struct{}, ready bool, seen map[string]uint64) {
 	defer close(ended)
-	send := func(kind of.EventType, why string) {
+	send := func(kind of.EventType, why string, flags ...string) {
 		select {
-		case p.events <- of.Event{ProviderName: p.Metadata().Name, EventType: kind, ProviderEventDetails: of.ProviderEventDetails{Message: why}}:
+		case p.events <- of.Event{ProviderName: p.Metadata().Name, EventType: kind, ProviderEventDetails: of.ProviderEventDetails{Message: why, FlagChanges: flags}}:
 		case <-ctx.Done():
 		}
 	}
@@ -90,13 +100,13 @@ func (p *Provider) tell(ctx context.Context, ended chan<- struct{}, ready bool, 
 	for first := true; ; first = false {
 		changed := p.service.Changed()
 		now := p.service.Status()
-		_, err := p.service.Endpoints()
-		switch {
-		case !ready && err == nil:
+		current := p.service.FlagFingerprints()
+		switch flags := changedFlags(seen, current); {
+		case !ready && current != nil:
 			ready = true
 			send(of.ProviderReady, "")
-		case now.Version != version:
-			send(of.ProviderConfigChange, "")
+		case len(flags) > 0:
+			send(of.ProviderConfigChange, "", flags...)
 		}
 		switch {
 		case !ready:
@@ -109,11 +119,27 @@ func (p *Provider) tell(ctx context.Context, ended chan<- struct{}, ready bool, 
 		case stale && !now.Stale:
 			send(of.ProviderReady, "")
 		}
-		version, stale, again = now.Version, now.Stale, again && first
+		seen, stale, again = current, now.Stale, again && first
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// changedFlags lists the flags that were added, changed or deleted, sorted.
+func changedFlags(before, after map[string]uint64) (flags []string) {
+	for flag, fingerprint := range after {
+		if old, existed := before[flag]; !existed || old != fingerprint {
+			flags = append(flags, flag)
+		}
+	}
+	for flag := range before {
+		if _, exists := after[flag]; !exists {
+			flags = append(flags, flag)
+		}
+	}
+	slices.Sort(flags)
+	return flags
 }

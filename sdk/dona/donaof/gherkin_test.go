@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
 	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func TestMain(m *testing.M) { donatest.Main(m) }
@@ -54,11 +55,16 @@ func everyone(flag, variant string, rules ...*donav1.TargetingRule) *donav1.Flag
 	return &donav1.FlagRule{Flag: flag, RolloutPercent: 100, RolloutVariant: variant, Targeting: rules}
 }
 
-// everything gives a provider with the flags that the scenarios ask for.
+// everything gives a provider with the flags that the scenarios ask for: value flags, in
+// a service without endpoints.
 func everything(t *testing.T, h *donatest.Host) (*dona.Service, donaof.Config) {
 	t.Helper()
 	ballmer := func(variant string) *donav1.TargetingRule {
 		return &donav1.TargetingRule{Attribute: "email", Values: []string{"ballmer@macrosoft.com"}, Variant: variant}
+	}
+	internal, err := flagrule.Parse("fn = Sulisław and ln = Świętopełk and age = 29 and customer = false -> internal")
+	if err != nil {
+		t.Fatal(err)
 	}
 	types := map[string]map[string]any{
 		"boolean": {"on": true, "zero": false},
@@ -74,26 +80,37 @@ func everything(t *testing.T, h *donatest.Host) (*dona.Service, donaof.Config) {
 	}
 	flags := []*donav1.FlagRule{
 		everyone("wrong-flag", "one"),
-		everyone("context-aware", "external", &donav1.TargetingRule{Attribute: "fn", Values: []string{"Sulisław"}, Variant: "internal"}),
+		everyone("context-aware", "external", internal),
 		everyone("complex-targeted", "external", ballmer("internal")),
 	}
-	variants := []string{"one", "internal", "external", "zero"}
 	for kind, all := range types {
 		for variant := range all {
 			if variant != "zero" {
-				variants = append(variants, variant)
 				flags = append(flags, everyone(kind+"-flag", variant))
 			}
 		}
-		disabled := everyone(kind+"-disabled-flag", "zero")
+		disabled := everyone(kind+"-disabled-flag", "zero") // without a default, so the caller's applies
 		disabled.Disabled = true
 		flags = append(flags, disabled, everyone(kind+"-zero-flag", "zero"), everyone(kind+"-targeted-zero-flag", "zero", ballmer("zero")))
 		for _, name := range []string{"-flag", "-zero-flag", "-targeted-zero-flag", "-disabled-flag"} {
 			values[kind+name] = all
 		}
 	}
-	s, _ := service(t, h, variants, flags...)
-	return s, donaof.Config{Values: values}
+	flagTypes := map[reflect.Kind]donav1.FlagType{
+		reflect.Bool: donav1.FlagType_FLAG_TYPE_BOOL, reflect.String: donav1.FlagType_FLAG_TYPE_STRING, reflect.Map: donav1.FlagType_FLAG_TYPE_JSON,
+		reflect.Int: donav1.FlagType_FLAG_TYPE_NUMBER, reflect.Float64: donav1.FlagType_FLAG_TYPE_NUMBER,
+	}
+	for _, f := range flags {
+		for variant, value := range values[f.Flag] {
+			encoded, err := json.Marshal(value)
+			if err != nil {
+				t.Fatal(err)
+			}
+			f.Type, f.Values = flagTypes[reflect.TypeOf(value).Kind()], append(f.Values, &donav1.FlagValue{Variant: variant, Json: string(encoded)})
+		}
+	}
+	s, _ := service(t, h, nil, flags...)
+	return s, donaof.Config{}
 }
 
 // TestGherkin runs OpenFeature's own scenarios: evaluation in both versions, hooks,
@@ -102,7 +119,7 @@ func everything(t *testing.T, h *donatest.Host) (*dona.Service, donaof.Config) {
 func TestGherkin(t *testing.T) {
 	s, config := everything(t, donatest.Start(t))
 	host := donatest.Start(t) // the one that goes away
-	stale, _ := service(t, host, []string{"on"})
+	stale, _ := service(t, host, nil)
 	away, err := dona.Dial(t.Context(), "127.0.0.1:1", dona.WithoutCache())
 	if err != nil {
 		t.Fatal(err)
@@ -182,7 +199,7 @@ func (s *scenario) steps(c *godog.ScenarioContext) {
 		})
 	c.Step(`^the resolved object (?:details )?value should be contain fields "([^"]*)", "([^"]*)", and "([^"]*)", with values "([^"]*)", "([^"]*)" and (\d+), respectively$`,
 		func(k1, k2, k3, v1, v2 string, v3 int) error {
-			return same(s.value, map[string]any{k1: v1 == "true", k2: v2, k3: v3})
+			return same(s.value, map[string]any{k1: v1 == "true", k2: v2, k3: float64(v3)})
 		})
 	c.Step(`^the variant should be "([^"]*)", and the reason should be "([^"]*)"$`, s.because)
 	c.Step(`^the resolved flag value is "([^"]*)" when the context is empty$`, func(ctx context.Context, want string) error {

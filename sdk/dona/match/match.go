@@ -15,7 +15,8 @@
 //	CIDR                  text, an address prefix or address
 //	MATCHES               text             RE2 pattern
 //
-// A rule matches when any of its values does.
+// A rule matches when any of its values does. The conditions of extended flags have
+// more operators and always use a Matcher; see [Compiler].
 package match
 
 import (
@@ -24,6 +25,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/semver"
@@ -58,12 +60,16 @@ const (
 
 // Matcher is a prepared rule. It is immutable and safe for concurrent use.
 type Matcher struct {
-	operator donav1.TargetingRule_Operator
+	operator donav1.Condition_Operator
+	fold     bool
 	texts    []string
 	numbers  []number
 	versions []semver.Version
 	prefixes []netip.Prefix
 	patterns []*regexp.Regexp
+	times    []time.Time
+	set      map[string]struct{} // of IN and NOT_IN, instead of many texts
+	scalars
 }
 
 // Check says what is wrong with the targeting rules of a flag, as an *Error.
@@ -94,7 +100,7 @@ func Compile(rules []*donav1.TargetingRule) ([]*Matcher, error) {
 
 // compile prepares one rule. left is how long its patterns may be.
 func compile(r *donav1.TargetingRule, left *int) (*Matcher, *Error) {
-	op, values := r.GetOperator(), r.GetValues()
+	op := donav1.Condition_Operator(r.GetOperator())
 	if r.GetAttribute() == "" {
 		return nil, &Error{"attribute", "is empty; specify the request attribute to match"}
 	}
@@ -104,50 +110,55 @@ func compile(r *donav1.TargetingRule, left *int) (*Matcher, *Error) {
 	if r.GetVariant() == "" {
 		return nil, &Error{"variant", "is empty; specify the variant that the rule selects"}
 	}
-	if op == donav1.TargetingRule_OPERATOR_EXISTS {
+	m := &Matcher{operator: op}
+	if err := m.addAll(r.GetValues(), left); err != nil || membership(op) || op == donav1.Condition_OPERATOR_EXISTS {
+		return nil, err
+	}
+	return m, nil
+}
+
+// addAll validates and parses the values.
+func (m *Matcher) addAll(values []string, left *int) *Error {
+	if m.operator == donav1.Condition_OPERATOR_EXISTS {
 		if len(values) > 0 {
-			return nil, &Error{"values", fmt.Sprintf("has %d values; EXISTS accepts none", len(values))}
+			return &Error{"values", fmt.Sprintf("has %d values; EXISTS accepts none", len(values))}
 		}
-		return nil, nil
+		return nil
 	}
 	switch n := len(values); {
 	case n == 0:
-		return nil, &Error{"values", "is empty; at least one value is required"}
+		return &Error{"values", "is empty; at least one value is required"}
 	case n > MaxValues:
-		return nil, &Error{"values", fmt.Sprintf("has %d values; the limit is %d", n, MaxValues)}
-	}
-	var m *Matcher
-	if !membership(op) {
-		m = &Matcher{operator: op}
+		return &Error{"values", fmt.Sprintf("has %d values; the limit is %d", n, MaxValues)}
 	}
 	for i, v := range values {
 		wrong := ""
 		if len(v) > MaxValueLen {
 			wrong = fmt.Sprintf("has %d bytes; the limit is %d", len(v), MaxValueLen)
-		} else if m != nil {
+		} else {
 			wrong = m.add(v, left)
 		}
 		if wrong != "" {
-			return nil, &Error{fmt.Sprintf("values[%d]", i), wrong}
+			return &Error{fmt.Sprintf("values[%d]", i), wrong}
 		}
 	}
-	return m, nil
+	return nil
 }
 
-func membership(op donav1.TargetingRule_Operator) bool {
-	return op <= donav1.TargetingRule_OPERATOR_NOT_IN
+func membership(op donav1.Condition_Operator) bool {
+	return op <= donav1.Condition_OPERATOR_NOT_IN
 }
 
 // operators lists the operators.
 func operators() string {
 	var names []string
 	for n := int32(1); donav1.TargetingRule_Operator_name[n] != ""; n++ {
-		names = append(names, name(donav1.TargetingRule_Operator(n)))
+		names = append(names, name(donav1.Condition_Operator(n)))
 	}
 	return strings.Join(names, ", ")
 }
 
-func name(op donav1.TargetingRule_Operator) string {
+func name(op donav1.Condition_Operator) string {
 	return strings.TrimPrefix(op.String(), "OPERATOR_")
 }
 
@@ -157,38 +168,48 @@ func quote(v string) string { return fmt.Sprintf("%+.48q", v) }
 // add reads one value and says what is wrong with it.
 func (m *Matcher) add(v string, left *int) (wrong string) {
 	switch m.operator {
-	case donav1.TargetingRule_OPERATOR_STARTS_WITH, donav1.TargetingRule_OPERATOR_ENDS_WITH, donav1.TargetingRule_OPERATOR_CONTAINS:
+	case donav1.Condition_OPERATOR_STARTS_WITH, donav1.Condition_OPERATOR_ENDS_WITH, donav1.Condition_OPERATOR_CONTAINS:
 		if v == "" {
 			return "is empty and would match every string; use EXISTS instead"
 		}
 		m.texts = append(m.texts, v)
-	case donav1.TargetingRule_OPERATOR_NUM_LT, donav1.TargetingRule_OPERATOR_NUM_LE, donav1.TargetingRule_OPERATOR_NUM_GT, donav1.TargetingRule_OPERATOR_NUM_GE:
+	case donav1.Condition_OPERATOR_NUM_LT, donav1.Condition_OPERATOR_NUM_LE, donav1.Condition_OPERATOR_NUM_GT, donav1.Condition_OPERATOR_NUM_GE, donav1.Condition_OPERATOR_NUM_EQ:
 		n, ok := parseNumber(v)
 		if !ok {
 			return fmt.Sprintf("is %s: %s requires a JSON number (18, -2.5, 1e6) within the range of a 64-bit float", quote(v), name(m.operator))
 		}
 		m.numbers = append(m.numbers, n)
-	case donav1.TargetingRule_OPERATOR_SEMVER_LT, donav1.TargetingRule_OPERATOR_SEMVER_GE:
+	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
+		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
 		n, ok := semver.Parse(v)
 		if !ok {
 			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three numbers and no leading zeros", quote(v), name(m.operator))
 		}
 		m.versions = append(m.versions, n)
-	case donav1.TargetingRule_OPERATOR_CIDR:
+	case donav1.Condition_OPERATOR_CIDR:
 		n, ok := parsePrefix(v)
 		if !ok {
 			return fmt.Sprintf("is %s: CIDR requires a prefix (10.0.0.0/8, 2001:db8::/32) or an address, without a zone", quote(v))
 		}
 		m.prefixes = append(m.prefixes, n)
-	case donav1.TargetingRule_OPERATOR_MATCHES:
+	case donav1.Condition_OPERATOR_MATCHES:
 		if v == "" {
 			return "is empty and would match every string; use EXISTS instead"
+		}
+		if m.fold {
+			v = "(?i)" + v
 		}
 		p, wrong := parsePattern(v, left)
 		if wrong != "" {
 			return fmt.Sprintf("is %s: %s", quote(v), wrong)
 		}
 		m.patterns = append(m.patterns, p)
+	case donav1.Condition_OPERATOR_BEFORE, donav1.Condition_OPERATOR_AFTER:
+		t, ok := parseTime(v)
+		if !ok {
+			return fmt.Sprintf("is %s: %s requires a date (2026-03-01) or an RFC 3339 time (2026-03-01T09:00:00+01:00)", quote(v), name(m.operator))
+		}
+		m.times = append(m.times, t)
 	}
 	return ""
 }
@@ -202,43 +223,35 @@ func (m *Matcher) Takes() string {
 		return "a semantic version"
 	case m.prefixes != nil:
 		return "an IP address"
+	case m.times != nil:
+		return "a date or an RFC 3339 time"
 	}
 	return "a string"
 }
 
 // Text judges a text attribute.
 func (m *Matcher) Text(s string) Verdict {
+	if m.operator <= donav1.Condition_OPERATOR_EXISTS {
+		return m.Literal(s)
+	}
 	switch m.operator {
-	case donav1.TargetingRule_OPERATOR_STARTS_WITH:
-		for _, v := range m.texts {
-			if strings.HasPrefix(s, v) {
-				return Matched
-			}
+	case donav1.Condition_OPERATOR_BEFORE, donav1.Condition_OPERATOR_AFTER:
+		if t, ok := parseTime(s); ok {
+			return m.Time(t)
 		}
-	case donav1.TargetingRule_OPERATOR_ENDS_WITH:
-		for _, v := range m.texts {
-			if strings.HasSuffix(s, v) {
-				return Matched
-			}
-		}
-	case donav1.TargetingRule_OPERATOR_CONTAINS:
-		for _, v := range m.texts {
-			if strings.Contains(s, v) {
-				return Matched
-			}
-		}
-	case donav1.TargetingRule_OPERATOR_SEMVER_LT, donav1.TargetingRule_OPERATOR_SEMVER_GE:
+		return WrongType
+	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
+		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
 		v, ok := semver.Parse(s)
 		if !ok {
 			return WrongType
 		}
-		less := m.operator == donav1.TargetingRule_OPERATOR_SEMVER_LT
 		for i := range m.versions {
-			if (v.Compare(&m.versions[i]) < 0) == less {
+			if m.holds(v.Compare(&m.versions[i])) {
 				return Matched
 			}
 		}
-	case donav1.TargetingRule_OPERATOR_CIDR:
+	case donav1.Condition_OPERATOR_CIDR:
 		a, ok := parseAddress(s)
 		if !ok {
 			return WrongType
@@ -248,7 +261,7 @@ func (m *Matcher) Text(s string) Verdict {
 				return Matched
 			}
 		}
-	case donav1.TargetingRule_OPERATOR_MATCHES:
+	case donav1.Condition_OPERATOR_MATCHES:
 		for _, p := range m.patterns {
 			if p.MatchString(s) {
 				return Matched
@@ -277,7 +290,7 @@ func (m *Matcher) Text(s string) Verdict {
 // Int judges a whole number.
 func (m *Matcher) Int(n int64) Verdict {
 	if m.numbers == nil {
-		return WrongType
+		return m.intMember(n)
 	}
 	for i := range m.numbers {
 		if m.holds(m.numbers[i].compareInt(n)) {
@@ -289,7 +302,10 @@ func (m *Matcher) Int(n int64) Verdict {
 
 // Float judges a floating-point number. NaN and the infinities are none.
 func (m *Matcher) Float(x float64) Verdict {
-	if m.numbers == nil || math.IsNaN(x) || math.IsInf(x, 0) {
+	if m.numbers == nil {
+		return m.floatMember(x)
+	}
+	if math.IsNaN(x) || math.IsInf(x, 0) {
 		return WrongType
 	}
 	for i := range m.numbers {
@@ -304,11 +320,13 @@ func (m *Matcher) Float(x float64) Verdict {
 // below 0 when it is smaller.
 func (m *Matcher) holds(c int) bool {
 	switch m.operator {
-	case donav1.TargetingRule_OPERATOR_NUM_LT:
+	case donav1.Condition_OPERATOR_NUM_LT, donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_BEFORE:
 		return c < 0
-	case donav1.TargetingRule_OPERATOR_NUM_LE:
+	case donav1.Condition_OPERATOR_NUM_LE, donav1.Condition_OPERATOR_SEMVER_LE:
 		return c <= 0
-	case donav1.TargetingRule_OPERATOR_NUM_GT:
+	case donav1.Condition_OPERATOR_NUM_EQ, donav1.Condition_OPERATOR_SEMVER_EQ:
+		return c == 0
+	case donav1.Condition_OPERATOR_NUM_GT, donav1.Condition_OPERATOR_SEMVER_GT, donav1.Condition_OPERATOR_AFTER:
 		return c > 0
 	}
 	return c >= 0

@@ -255,11 +255,8 @@ func key(blockType string) bool         { return strings.HasSuffix(blockType, "P
 
 // blocks demands PEM of one kind, at most so many blocks of it, and nothing else.
 func blocks(data []byte, is func(string) bool, most int, what string) error {
-	switch {
-	case len(bytes.TrimSpace(data)) == 0:
+	if len(bytes.TrimSpace(data)) == 0 {
 		return errors.New("is empty")
-	case bytes.Contains(data, []byte("-----\r")):
-		return errors.New("has Windows line endings; convert them to LF")
 	}
 	n := 0
 	for rest := data; ; {

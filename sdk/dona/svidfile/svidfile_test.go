@@ -63,7 +63,6 @@ func TestBadFiles(t *testing.T) {
 		{"words", set("cert.pem", "hello"), "is not PEM"},
 		{"DER", edit("cert.pem", der), "is not PEM"},
 		{"a DER key", edit("key.pem", der), "is not PEM"},
-		{"CRLF", edit("bundle.pem", func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("\n"), []byte("\r\n")) }), "Windows line endings"},
 		{"two keys", edit("key.pem", func(b []byte) []byte { return append(b, b...) }), "more than 1 private key"},
 		{"an encrypted key", set("key.pem", "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n"), "is encrypted"},
 		{"a certificate for a key", func(t *testing.T, dir string) {
@@ -176,5 +175,23 @@ func TestReload(t *testing.T) {
 	wait("another authority")
 	if b, err := s.GetX509BundleForTrustDomain(next.ID.TrustDomain()); err != nil || !b.Equal(next.Bundle) {
 		t.Errorf("the bundle is %v, %v", b, err)
+	}
+}
+
+func TestFilesSavedOnWindows(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "id")
+	svidtest.NewCA(t, "example.org").Source("/svc/web").Write(t, dir)
+	for _, name := range []string{"cert.pem", "key.pem", "bundle.pem"} {
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		fatal(t, err)
+		fatal(t, os.WriteFile(filepath.Join(dir, name), []byte("\ufeff"+strings.ReplaceAll(string(data), "\n", "\r\n")), 0o600))
+	}
+	s, err := svidfile.Open(dir, svidfile.Options{})
+	fatal(t, err)
+	defer s.Close()
+	svid, err := s.GetX509SVID()
+	fatal(t, err)
+	if svid.ID.String() != "spiffe://example.org/svc/web" {
+		t.Errorf("the ID is %s", svid.ID)
 	}
 }

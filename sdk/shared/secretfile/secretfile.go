@@ -15,9 +15,11 @@ import (
 	"io"
 	"os"
 	"syscall"
+
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
-// Read returns the contents of a secret file of at most limit bytes. Errors include
+// Read returns the decoded text of a secret file of at most limit bytes. Errors include
 // the path.
 func Read(path string, limit int64) ([]byte, error) { return read(path, limit, Check) }
 
@@ -42,6 +44,9 @@ func read(path string, limit int64, check func(*os.File) error) ([]byte, error) 
 	}
 	if int64(len(data)) > limit {
 		return nil, fmt.Errorf("%s is too large: it must be at most %d bytes", path, limit)
+	}
+	if data, err = textfile.Decode(data); err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
 	}
 	return data, nil
 }

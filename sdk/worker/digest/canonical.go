@@ -13,8 +13,9 @@ import (
 // The canonical bytes follow the rules of sdk/dona/digest: field numbers ascend, a
 // scalar with its default value is left out, an element of a list and a message that is
 // present are always written, lists of numbers are packed, map entries are sorted by
-// key bytes and always have key and value. Only fields of the contract at version 1
-// are written. Every AppendX appends to dst and returns the extended slice.
+// key bytes and always have key and value. A host sets fields added after version 1
+// only for workers that accept them.
+// Every AppendX appends to dst and returns the extended slice.
 
 // AppendRouting appends the canonical bytes of a routing. The generation of its plan is
 // left out: the same plan accepted again is the same content.
@@ -50,6 +51,10 @@ func AppendRouting(dst []byte, r *controlplanev1.Routing) []byte {
 			inner = appendTime(inner, 3, s.GetIdle())
 		}
 		dst = appendElement(dst, 10, inner)
+	}
+	dst = appendNumbers(dst, 11, r.GetBanStatuses())
+	if d := r.GetBanDuration(); d != nil {
+		dst = appendTime(dst, 12, d)
 	}
 	return dst
 }

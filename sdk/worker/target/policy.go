@@ -28,7 +28,7 @@ func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is denied: %s", r.W
 //   - when something is allowed by name or address, nothing else is: its name is allowed,
 //     or all its addresses are.
 type Policy struct {
-	ports               []uint16 // empty = 80 and 443
+	ports               []uint16 // sorted; empty = 80 and 443
 	allowHost, denyHost hosts
 	allow, deny         []netip.Prefix
 	private             bool
@@ -63,6 +63,7 @@ func Compile(p *controlplanev1.TargetPolicy, own Own) (*Policy, error) {
 		}
 		c.ports = append(c.ports, uint16(port))
 	}
+	slices.Sort(c.ports)
 	for i, host := range p.GetAllowHosts() {
 		keep(c.allowHost.add(host, &c.allow, "allow_hosts", i))
 	}
@@ -208,10 +209,10 @@ func (p *Policy) restricted() bool { return !p.allowHost.empty() || len(p.allow)
 
 // checkNamed judges port and name.
 func (p *Policy) checkNamed(t Target) error {
-	switch {
+	switch _, listed := slices.BinarySearch(p.ports, t.Port); {
 	case len(p.ports) == 0 && t.Port != 80 && t.Port != 443:
 		return &Refusal{What: t.String(), Why: "only ports 80 and 443 are allowed unless allowPorts is set"}
-	case len(p.ports) > 0 && !slices.Contains(p.ports, t.Port):
+	case len(p.ports) > 0 && !listed:
 		return &Refusal{What: t.String(), Why: "port is not in allowPorts"}
 	case t.Name == "":
 		return nil

@@ -2,6 +2,7 @@ package upstream
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -30,6 +31,12 @@ func connect(conn net.Conn, p Proxy, to target.Target) (net.Conn, error) {
 	}
 	limited := &limited{conn: conn, left: MaxHeader}
 	r := bufio.NewReaderSize(limited, answerSize)
+	if _, err := r.Peek(1); err != nil {
+		return conn, answerError(err)
+	}
+	if skipSuccess(r) {
+		return withRest(conn, r), nil
+	}
 	for range maxInformational {
 		answer, err := http.ReadResponse(r, &http.Request{Method: http.MethodConnect}) //nolint:bodyclose // to close a body is to read it, and what follows is the tunnel's
 		if err != nil {
@@ -49,6 +56,23 @@ func connect(conn net.Conn, p Proxy, to target.Target) (net.Conn, error) {
 		}
 	}
 	return conn, protocolError("the proxy sent more than %d informational responses", maxInformational)
+}
+
+// skipSuccess consumes a 200 response if all of it is buffered. Its fields mean nothing to
+// a tunnel, so they are not parsed.
+func skipSuccess(r *bufio.Reader) bool {
+	head, _ := r.Peek(r.Buffered())
+	if !bytes.HasPrefix(head, []byte("HTTP/1.1 200 ")) && !bytes.HasPrefix(head, []byte("HTTP/1.0 200 ")) {
+		return false
+	}
+	size := 0
+	for line := range bytes.Lines(head) {
+		if size += len(line); string(line) == "\r\n" || string(line) == "\n" {
+			_, _ = r.Discard(size)
+			return true
+		}
+	}
+	return false
 }
 
 func protocolError(format string, args ...any) *Error {

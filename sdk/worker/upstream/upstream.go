@@ -153,6 +153,9 @@ type Dialer struct {
 	// Allow are classes of addresses that no proxy has unless they are in here; see
 	// target.CheckProxy. It is looked at for the address that is dialled.
 	Allow []target.Class
+	// DialAddr, if set, opens the TCP connection to an allowed address in place of package
+	// net. KeepAlive does not apply to it.
+	DialAddr func(ctx context.Context, to netip.AddrPort, deadline time.Time) (net.Conn, error)
 }
 
 // Connect opens a connection to the proxy itself, with TLS to an HTTPS one, for requests
@@ -185,18 +188,20 @@ func (d *Dialer) dial(ctx context.Context, p Proxy) (net.Conn, error) {
 	if limit <= 0 {
 		limit = DefaultDialTimeout
 	}
-	bounded, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	addresses, err := d.resolve(bounded, p)
+	end := time.Now().Add(limit)
+	if own, ok := ctx.Deadline(); ok && own.Before(end) {
+		end = own
+	}
+	addresses, err := d.resolve(ctx, p, end)
 	if err != nil {
 		return nil, failed(ctx, Dial, err)
 	}
 	for i, a := range addresses {
 		var conn net.Conn
-		if conn, err = d.try(bounded, a, len(addresses)-i); err == nil {
+		if conn, err = d.try(ctx, a, end, len(addresses)-i); err == nil {
 			return conn, nil
 		}
-		if bounded.Err() != nil {
+		if ctx.Err() != nil || time.Until(end) <= 0 {
 			break
 		}
 	}
@@ -204,7 +209,7 @@ func (d *Dialer) dial(ctx context.Context, p Proxy) (net.Conn, error) {
 }
 
 // resolve returns the addresses that are tried.
-func (d *Dialer) resolve(ctx context.Context, p Proxy) ([]netip.AddrPort, error) {
+func (d *Dialer) resolve(ctx context.Context, p Proxy, end time.Time) ([]netip.AddrPort, error) {
 	var addresses []netip.Addr
 	if a, err := netip.ParseAddr(p.Host); err == nil {
 		addresses = []netip.Addr{a}
@@ -212,6 +217,8 @@ func (d *Dialer) resolve(ctx context.Context, p Proxy) ([]netip.AddrPort, error)
 		if err := target.CheckProxy(target.Target{Name: p.Host}, d.Allow...); err != nil {
 			return nil, err // before anybody is asked
 		}
+		ctx, cancel := context.WithDeadline(ctx, end)
+		defer cancel()
 		var resolver target.Resolver = net.DefaultResolver
 		if d.Resolver != nil {
 			resolver = d.Resolver
@@ -238,13 +245,15 @@ func (d *Dialer) resolve(ctx context.Context, p Proxy) ([]netip.AddrPort, error)
 
 // try dials one address with a share of the time that is left. The address that the
 // connection is made to is looked at once more, as the system has it.
-func (d *Dialer) try(ctx context.Context, to netip.AddrPort, left int) (net.Conn, error) {
-	if end, ok := ctx.Deadline(); ok && left > 1 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(time.Until(end)/time.Duration(left), leastTry))
-		defer cancel()
+func (d *Dialer) try(ctx context.Context, to netip.AddrPort, end time.Time, left int) (net.Conn, error) {
+	if left > 1 {
+		remaining := time.Until(end)
+		end = time.Now().Add(min(max(remaining/time.Duration(left), leastTry), remaining))
 	}
-	dialer := net.Dialer{KeepAlive: d.KeepAlive, Control: func(_, address string, _ syscall.RawConn) error {
+	if d.DialAddr != nil && to.Addr().Zone() == "" {
+		return d.DialAddr(ctx, to, end)
+	}
+	dialer := net.Dialer{Deadline: end, KeepAlive: d.KeepAlive, Control: func(_, address string, _ syscall.RawConn) error {
 		real, err := netip.ParseAddrPort(address)
 		if err != nil {
 			return fmt.Errorf("the dialled address %.80q: %w", address, err)

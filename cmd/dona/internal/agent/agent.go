@@ -1,7 +1,7 @@
 // Package agent serves an SVID to the programs of its machine over the SPIFFE Workload
 // API on a unix socket, so that any SPIFFE client takes it and follows its rotation.
 // dona svid agent runs it. Whoever may open the socket gets the SVID with its key, so
-// the socket and its folder are for their owner only.
+// the socket and its folder are for their owner only. The same socket relays xDS.
 package agent
 
 import (
@@ -17,6 +17,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -81,8 +82,8 @@ type Source interface {
 	Current() (*identity.SVID, <-chan struct{})
 }
 
-// Serve serves an SVID on the listener until ctx ends.
-func Serve(ctx context.Context, listener net.Listener, svid Source) error {
+// Serve serves an SVID on the listener until ctx ends, and xDS unless relay is nil.
+func Serve(ctx context.Context, listener net.Listener, svid Source, relay *Relay) error {
 	server := grpc.NewServer(
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 			if err := meant(ctx); err != nil {
@@ -90,15 +91,19 @@ func Serve(ctx context.Context, listener net.Listener, svid Source) error {
 			}
 			return handler(ctx, req)
 		}),
-		grpc.ChainStreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-			if err := meant(ss.Context()); err != nil {
+		grpc.ChainStreamInterceptor(func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+			if err := meant(ss.Context()); err != nil && !slices.Contains(xdsMethods, info.FullMethod) {
 				return err
 			}
 			return handler(srv, ss)
 		}),
-		grpc.MaxRecvMsgSize(64<<10), grpc.MaxHeaderListSize(8<<10), grpc.MaxConcurrentStreams(250), grpc.ConnectionTimeout(5*time.Second),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}),
+		grpc.MaxRecvMsgSize(256<<10), grpc.MaxHeaderListSize(8<<10), grpc.MaxConcurrentStreams(250), grpc.ConnectionTimeout(5*time.Second),
 	)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &api{svid: svid, stopping: ctx.Done()})
+	if relay != nil {
+		relay.register(server)
+	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	select {

@@ -73,7 +73,7 @@ func serve(t *testing.T, path string, f *source) {
 	fatal(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- agent.Serve(ctx, listener, f) }()
+	go func() { done <- agent.Serve(ctx, listener, f, nil) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // maxInput is what the program reads of a file or of stdin.
@@ -127,7 +129,7 @@ func (q *queryFlags) parse(a *app) ([]*donav1.AnalysisQuery, error) {
 			return err
 		}),
 		each("--query-timeout", q.timeout, func(query *donav1.AnalysisQuery, value string) error {
-			d, err := time.ParseDuration(value)
+			d, err := units.Duration(value)
 			if err != nil || d < time.Millisecond || d > limits.MaxQueryTimeoutMS*time.Millisecond {
 				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.MaxQueryTimeoutMS*time.Millisecond)
 			}
@@ -176,8 +178,12 @@ func number(text string) (float64, error) {
 	return v, nil
 }
 
-// readInput reads a file, or stdin for "-", up to maxInput.
+// readInput decodes a text file, or stdin for "-", up to maxInput.
 func (a *app) readInput(name string) ([]byte, error) {
+	return a.readInputUpTo(name, maxInput)
+}
+
+func (a *app) readInputUpTo(name string, limit int) ([]byte, error) {
 	in := a.stdin
 	if name != "-" {
 		f, err := os.Open(name)
@@ -187,12 +193,15 @@ func (a *app) readInput(name string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	}
-	raw, err := io.ReadAll(io.LimitReader(in, maxInput+1))
+	raw, err := io.ReadAll(io.LimitReader(in, int64(limit)+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(raw) > maxInput {
-		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, maxInput)
+	if len(raw) > limit {
+		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, limit)
+	}
+	if raw, err = textfile.Decode(raw); err != nil {
+		return nil, fmt.Errorf("%s %w", name, err)
 	}
 	return raw, nil
 }

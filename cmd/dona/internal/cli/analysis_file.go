@@ -8,9 +8,6 @@ import (
 	"maps"
 	"slices"
 
-	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/host/limits"
@@ -33,13 +30,8 @@ func (q *queryFlags) read(a *app) ([]*donav1.AnalysisQuery, error) {
 	return queries, nil
 }
 
-// parseAnalysis reads JSON in UTF-8 or, with a byte order mark, UTF-16. A bound
-// applies if its key is present.
+// parseAnalysis reads JSON. A bound applies if its key is present.
 func parseAnalysis(raw []byte) ([]*donav1.AnalysisQuery, error) {
-	raw, _, err := transform.Bytes(unicode.BOMOverride(encoding.Nop.NewDecoder()), raw)
-	if err != nil {
-		return nil, err
-	}
 	if raw = bytes.TrimSpace(raw); bytes.HasPrefix(raw, []byte("[")) {
 		raw = slices.Concat([]byte(`{"analysis":`), raw, []byte("}"))
 	}

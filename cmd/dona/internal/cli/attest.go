@@ -17,6 +17,8 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 func (a *app) attestCommand() *cobra.Command {
@@ -80,7 +82,7 @@ func instant(flag, text string) (int64, error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
 		return n, nil
 	}
-	at, err := time.Parse(time.RFC3339, text)
+	at, err := units.Time(text, time.UTC)
 	if err != nil || at.Unix() <= 0 {
 		return 0, usage("%s must be a time such as 2026-06-01T00:00:00Z or Unix seconds, got %s", flag, limits.Quote(text))
 	}
@@ -351,7 +353,7 @@ func elsewhere(dir string, o attest.Options, err error) error {
 }
 
 func readKey(file string) (ed25519.PublicKey, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, configuration("--key: %v", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // defaultHTTPSHost is where API tokens go; the gRPC listener requires a certificate.
@@ -46,7 +47,7 @@ func (a *app) apiToken() (bearer, error) {
 	case text == "" || a.identity != "":
 		return "", nil
 	}
-	text = strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
+	text = textfile.Trim(text)
 	if !apiTokenForm.MatchString(text) {
 		return "", configuration("%s must contain one API token (donaapi_...) in UTF-8; create one with \"dona token create\"", from)
 	}

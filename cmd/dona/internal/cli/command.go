@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -104,7 +103,7 @@ func checkArgument(name, value string) error {
 	switch name {
 	case "SERVICE":
 		err = limits.Service(value)
-	case "FLAG", "VARIANT", "UPSTREAM", "ROUTING":
+	case "FLAG", "SEGMENT", "VARIANT", "UPSTREAM", "ROUTING":
 		err = limits.Name(value)
 	case "PROXY":
 		err = limits.ID(value)
@@ -142,8 +141,11 @@ func flagError(err error) string {
 		why = "must be true or false"
 	case "duration":
 		why = "must be a duration with a unit, such as 500ms, 30s or 5m"
-	case "int":
+	case "int", "int64":
 		why = "must be an integer"
+		if strings.HasSuffix(bad.GetFlag().Name, "-bytes") {
+			why = "must be a size such as 10MiB"
+		}
 	case "uint", "uint32", "uint64":
 		why = "must be a non-negative integer"
 		if errors.Is(bad, strconv.ErrRange) {
@@ -159,20 +161,6 @@ func (o *once) Set(text string) error {
 	}
 	o.given = true
 	return o.Value.Set(text)
-}
-
-func onceEach(cmd *cobra.Command) {
-	wrap := func(f *pflag.Flag) {
-		if _, done := f.Value.(*once); done || slices.Contains(repeatable, f.Value.Type()) {
-			return
-		}
-		f.Value = &once{Value: f.Value}
-	}
-	cmd.PersistentFlags().VisitAll(wrap)
-	cmd.LocalNonPersistentFlags().VisitAll(wrap)
-	for _, c := range cmd.Commands() {
-		onceEach(c)
-	}
 }
 
 // repeatable are the types of flags that add up.

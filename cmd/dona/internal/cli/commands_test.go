@@ -49,7 +49,10 @@ func leaves(t *testing.T) map[string]*cobra.Command {
 
 // needed are flags that a command does not go without.
 var needed = map[string]string{
+	"segment set":       "--no-match",
 	"rollout start":     "--canary v2 --stable v1",
+	"apply":             "-f -",
+	"diff":              "-f -",
 	"flag set":          "--percent 10 --variant v2",
 	"policy set":        "--strategy random",
 	"artifact register": "--version 1 --digest sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
@@ -66,6 +69,7 @@ var needed = map[string]string{
 	"attest fetch":      "--out d",
 	"attest prune":      "--older-than 1h",
 	"plugin new":        "--module-dir nowhere",
+	"pool serve":        "--print-config",
 	"pool extract":      "--upstream acme",
 	"pool routing set":  "--enabled",
 }
@@ -76,7 +80,7 @@ var withoutHost = map[string]int{
 	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
 	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
 	"plugin new": ExitUsage, "plugin test": ExitUsage, "plugin remove": ExitUsage, "plugin call": ExitFailed,
-	"proxy": ExitUsage, "register": ExitUsage,
+	"proxy": ExitUsage, "register": ExitUsage, "pool serve": ExitOK, "xds bootstrap": ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
@@ -86,7 +90,7 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 	values := map[string]string{
 		"SERVICE": "checkout", "FLAG": "new-ui", "VARIANT": "v2", "PLUGIN": "analysis/prometheus",
 		"HOST": "shop.example.com", "ID": "0123456789abcdef", "FILE": "b.db", "UNIT": "u", "SHELL": "bash", "DIR": "nowhere",
-		"KIND": "probe", "NAME": "my-check",
+		"SEGMENT": "staff", "KIND": "probe", "NAME": "my-check",
 		"UPSTREAM": "acme", "ROUTING": "shop", "PROXY": "px-1", "YAML": "pool.yaml", "LIST": "pool.yaml",
 	}
 	if err := os.WriteFile("pool.yaml", []byte("cluster: {id: east}\n"), 0o600); err != nil {

@@ -16,6 +16,7 @@ import (
 
 func (a *app) demoCommand() *cobra.Command {
 	var host string
+	var withUI bool
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Show canaries, faults and recovery with real processes, in under a minute",
@@ -27,6 +28,9 @@ prints the reasons and exits with 1. It needs no configuration, uses free ports 
 results to stdout.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if withUI && a.json {
+				return usage("--ui cannot be combined with --json")
+			}
 			self, err := os.Executable()
 			if err != nil {
 				return failed("DEMO", "demo: cannot locate this executable: %v", err)
@@ -46,7 +50,7 @@ results to stdout.`,
 			} else {
 				a.wrote = true
 			}
-			report, err := demo.Run(cmd.Context(), demo.Options{Host: host, Self: self, Screen: screen, Environ: os.Environ()})
+			report, err := demo.Run(cmd.Context(), demo.Options{Host: host, Self: self, Screen: screen, Environ: os.Environ(), UI: withUI})
 			switch {
 			case cmd.Context().Err() != nil:
 				return err
@@ -66,6 +70,7 @@ results to stdout.`,
 		},
 	}
 	cmd.Flags().StringVar(&host, "dona-host", "", "path to dona-host (default: next to this executable)")
+	cmd.Flags().BoolVar(&withUI, "ui", false, "print the web console's address and keep running until interrupted")
 	return cmd
 }
 

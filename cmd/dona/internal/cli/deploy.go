@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 func (a *app) deployCommand() *cobra.Command {
@@ -79,7 +80,7 @@ func (f *deployFlags) request(a *app, service string, flags *pflag.FlagSet) (*do
 		return nil, usage("--release %s does not belong to service %s", limits.Quote(f.release), service)
 	}
 	var known bool
-	if request.Strategy, known = strategies[f.strategy]; !known {
+	if request.Strategy, known = strategies[units.Keyword(f.strategy)]; !known {
 		return nil, usage("--strategy is %s: must be one of %s", limits.Quote(f.strategy), strings.Join(slices.Sorted(maps.Keys(strategies)), ", "))
 	}
 	if f.ready < time.Second || f.ready%time.Second != 0 {

@@ -94,10 +94,10 @@ func (a *app) style() render.Style { return render.Style{Color: a.screen.Color()
 
 func (a *app) root() *cobra.Command {
 	root := group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
-		a.statusCommand(), a.servicesCommand(), a.serviceCommand(), a.rolloutCommand(), a.flagCommand(), a.policyCommand(),
-		a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(),
+		a.statusCommand(), a.servicesCommand(), a.serviceCommand(), a.rolloutCommand(), a.flagCommand(), a.segmentCommand(), a.policyCommand(),
+		a.applyCommand(), a.diffCommand(), a.exportCommand(), a.registerCommand(), a.apiTokenCommand(), a.whoamiCommand(), a.uiCommand(),
 		a.artifactCommand(), a.releaseCommand(), a.deployCommand(), a.ingressCommand(), a.proxyCommand(), a.shareCommand(), a.poolCommand(),
-		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
+		a.pluginCommand(), a.storeCommand(), a.attestCommand(), a.svidCommand(), a.xdsCommand(), a.bucketCommand(), a.explainCommand(), a.demoCommand(), a.demoServiceCommand(), a.completionCommand(), a.versionCommand())
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
 
 Exit codes: 0 success, 1 operation failed, 2 invalid command line,
@@ -117,9 +117,7 @@ Exit codes: 0 success, 1 operation failed, 2 invalid command line,
 	})
 	root.SetHelpCommand(helpCommand())
 	a.completeEach(root)
-	if !a.completing {
-		onceEach(root)
-	}
+	a.wrapFlags(root)
 	return root
 }
 

@@ -12,6 +12,7 @@ import (
 
 type explainFlags struct {
 	unit    string
+	flag    string
 	attrs   []string
 	regions []string
 }
@@ -23,6 +24,8 @@ func (a *app) explainCommand() *cobra.Command {
 		Short: "Show how a request would be routed, stage by stage",
 		Long: `Show how a request would be routed, stage by stage. The command runs the SDK's
 routing code locally on the current snapshot. Nothing is counted or reported.
+Value flags follow the decision; --flag shows one flag only. To test a scheduled rule,
+pass --attr @now=2026-06-01.
 
   dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west`,
 		Args: positional("SERVICE"),
@@ -31,11 +34,12 @@ routing code locally on the current snapshot. Nothing is counted or reported.
 			if err != nil {
 				return err
 			}
-			return a.withHost(cmd.Context(), func(c *connection) error { return a.explain(c, args[0], request) })
+			return a.withHost(cmd.Context(), func(c *connection) error { return a.explain(c, args[0], f.flag, request) })
 		},
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&f.unit, "unit", "", "targeting key of the request, such as a user, session or tenant ID")
+	fl.StringVar(&f.flag, "flag", "", "evaluate only this flag")
 	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float or bool; repeatable")
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
 	return cmd
@@ -84,19 +88,39 @@ func parseAttribute(text string) (decide.Attribute, error) {
 	return decide.Attribute{}, usage("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(value), kind)
 }
 
-func (a *app) explain(c *connection, service string, request decide.Request) error {
+func (a *app) explain(c *connection, service, flag string, request decide.Request) error {
 	reply, err := c.status(service)
 	if err != nil {
 		return err
 	}
-	trace, err := decide.Explain(reply.GetConfig(), request)
+	program, err := decide.Compile(reply.GetConfig(), nil)
 	if err != nil {
 		return failed("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
 	}
-	if a.json {
-		return a.object(traceJSON(trace))
+	a.warnAboutXDS(reply.GetWarnings(), flag)
+	if flag != "" {
+		explained, err := explainFlag(program, flag, request)
+		if err != nil {
+			return err
+		}
+		if a.json {
+			return a.object(explained)
+		}
+		return a.lines(a.style().Stage(explained.stage())...)
 	}
-	return a.lines(a.style().Trace(trace)...)
+	trace := program.Explain(request)
+	out := traceJSON(trace)
+	if out.Values, err = explainValueFlags(program, reply.GetConfig().GetFlags(), request); err != nil {
+		return err
+	}
+	if a.json {
+		return a.object(out)
+	}
+	lines := a.style().Trace(trace)
+	for _, explained := range out.Values {
+		lines = append(lines, a.style().Stage(explained.stage())...)
+	}
+	return a.lines(lines...)
 }
 
 type stageJSON struct {
@@ -123,6 +147,8 @@ type decisionJSON struct {
 	Flag     string        `json:"flag,omitempty"`
 	Endpoint *endpointJSON `json:"endpoint,omitempty"`
 	Error    string        `json:"error_detail,omitempty"`
+
+	Values []explainedFlag `json:"values,omitempty"`
 }
 
 func traceJSON(t *decide.Trace) decisionJSON {

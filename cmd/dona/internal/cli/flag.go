@@ -4,172 +4,130 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func (a *app) flagCommand() *cobra.Command {
 	return group("flag", "Set, delete and list feature flags of a service",
-		a.flagSetCommand(), a.flagDeleteCommand(), a.flagListCommand())
+		a.flagSetCommand(), a.flagDeleteCommand("flag", ""), a.flagListCommand())
 }
 
-type flagFlags struct {
-	percent  string
-	variant  string
-	match    []string
-	noMatch  bool
-	disabled bool
-	expected uint64
-}
+// flagEdit changes a flag or segment, given the service's current flags.
+type flagEdit func(f *donav1.FlagRule, all []*donav1.FlagRule) error
 
-func (a *app) flagSetCommand() *cobra.Command {
-	var f flagFlags
-	cmd := &cobra.Command{
-		Use:   "set SERVICE FLAG",
-		Short: "Create or update a flag",
-		Long: `Create or update a flag. Omitted options keep their values. The command fails if the
-flag is modified concurrently, so no update is lost.
-
-Each --match is a targeting rule, "ATTRIBUTE OPERATOR VALUE,... -> VARIANT". The first
-matching rule wins. The rules you specify replace all existing rules.
-Operators: in, not_in, starts_with, ends_with, contains, exists, num_lt, num_le,
-num_gt, num_ge, semver_lt, semver_ge, cidr, matches. Quote values that contain a
-comma, a space or "->".
-
-  dona flag set checkout new-ui --match 'country in CH,DE -> v2' --match 'beta exists -> v2'
-  dona flag set checkout new-ui --percent 10 --variant v2`,
-		Args: positional("SERVICE", "FLAG"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			points, err := parseShare(f.percent)
-			if err != nil {
-				return usage("--percent %v", err)
-			}
-			targeting, err := f.targeting()
-			if err != nil {
-				return err
-			}
-			return a.withHost(cmd.Context(), func(c *connection) error {
-				return a.setFlag(c, args[0], args[1], func(rule *donav1.FlagRule) {
-					fl := cmd.Flags()
-					if fl.Changed("percent") {
-						rule.RolloutPercent, rule.RolloutFraction = points/100, points%100
-					}
-					if fl.Changed("variant") {
-						rule.RolloutVariant = f.variant
-					}
-					if fl.Changed("match") || f.noMatch {
-						rule.Targeting = targeting
-					}
-					if fl.Changed("disabled") {
-						rule.Disabled = f.disabled
-					}
-				}, f.expected)
-			})
-		},
-	}
-	fl := cmd.Flags()
-	fl.StringVar(&f.percent, "percent", "0", "percentage of units that get the variant, 0 to 100 in steps of 0.01")
-	fl.StringVar(&f.variant, "variant", "", "variant for the percentage rollout")
-	fl.StringArrayVar(&f.match, "match", nil, "a targeting rule; may be repeated")
-	fl.BoolVar(&f.noMatch, "no-match", false, "remove the targeting rules")
-	fl.BoolVar(&f.disabled, "disabled", false, "ignore the flag in all decisions; --disabled=false re-enables it")
-	fl.Uint64Var(&f.expected, "expected-version", 0, "update only if the flag has this version")
-	return cmd
-}
-
-func (f *flagFlags) targeting() ([]*donav1.TargetingRule, error) {
-	if err := limits.OptionalName(f.variant); err != nil {
-		return nil, usage("--variant %v", err)
-	}
-	if f.noMatch && len(f.match) > 0 {
-		return nil, usage("--match and --no-match are mutually exclusive")
-	}
-	var rules []*donav1.TargetingRule
-	for _, text := range f.match {
-		rule, err := parseMatch(text)
-		if err != nil {
-			return nil, usage("--match %s: %v", limits.Quote(text), err)
-		}
-		rules = append(rules, rule)
-	}
-	return rules, nil
-}
-
-// setFlag changes the flag as it stands and writes it back if nobody else did.
-func (a *app) setFlag(c *connection, service, flag string, change func(*donav1.FlagRule), expected uint64) error {
-	rule, err := c.flag(service, flag)
+// setFlag edits a flag or segment, writes it back unless it was changed concurrently, and
+// prints and returns the result.
+func (a *app) setFlag(c *connection, service, key string, edit flagEdit, expected uint64) (*donav1.FlagRule, error) {
+	reply, err := c.flagStatus(service)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if rule == nil {
-		rule = &donav1.FlagRule{Service: service, Flag: flag}
+	old, rule := findFlag(reply.GetConfig().GetFlags(), key), &donav1.FlagRule{Service: service, Flag: key}
+	if old != nil {
+		rule = proto.CloneOf(old)
 	}
 	if expected == 0 {
-		expected = rule.GetVersion()
+		expected = rule.Version
 	}
-	rule = proto.CloneOf(rule)
-	change(rule)
-	if (rule.GetRolloutPercent() > 0 || rule.GetRolloutFraction() > 0) && rule.GetRolloutVariant() == "" {
-		return usage("flag %s has no variant; specify one with --variant", flag)
+	if err := edit(rule, reply.GetConfig().GetFlags()); err != nil {
+		return nil, err
 	}
 	rule.Version = 0
-	request := &donav1.SetFlagRequest{Rule: rule, ExpectedVersion: expected}
-	if _, err := call(c, "flag "+flag, c.control.SetFlag, request); err != nil {
-		return err
-	}
-	now, err := c.flag(service, flag)
-	if err != nil {
-		return err
-	}
-	if now == nil {
-		return failed("NOT_FOUND", "flag %s of %s was set, then deleted by a concurrent request", flag, service)
-	}
-	return a.answer(now, func() []string { return a.style().Flags([]*donav1.FlagRule{now}, nil) })
-}
-
-// flag reads one flag; nil = there is none.
-func (c *connection) flag(service, flag string) (*donav1.FlagRule, error) {
-	reply, err := c.status(service)
-	if err != nil {
+	flagrule.Mark(rule)
+	if _, err := call(c, flagrule.Describe(key), c.control.SetFlag, &donav1.SetFlagRequest{Rule: rule, ExpectedVersion: expected}); err != nil {
 		var f *failure
-		if errors.As(err, &f) && f.kind == "NOT_FOUND" {
-			return nil, nil // the first flag makes the service
+		if errors.As(err, &f) && rule.Extended && (strings.Contains(f.msg, "rule.hash_version") || strings.Contains(f.msg, "rule.flag")) {
+			f.msg += "; this host does not support value flags, segments or extended rules: upgrade it or use another host"
 		}
 		return nil, err
 	}
-	i := slices.IndexFunc(reply.GetConfig().GetFlags(), func(r *donav1.FlagRule) bool { return r.GetFlag() == flag })
-	if i < 0 {
-		return nil, nil
+	if reply, err = c.flagStatus(service); err != nil {
+		return nil, err
 	}
-	return reply.GetConfig().GetFlags()[i], nil
+	now := findFlag(reply.GetConfig().GetFlags(), key)
+	if now == nil {
+		return nil, failed("NOT_FOUND", "%s of %s was set, then deleted by a concurrent request", flagrule.Describe(key), service)
+	}
+	if flagrule.Routes(now) {
+		a.warnAboutRouting(old, now, reply.Config.Endpoints)
+		a.warnAboutXDS(reply.Warnings, key)
+	}
+	return now, a.answer(now, func() []string { return a.style().Flags([]*donav1.FlagRule{now}, nil) })
 }
 
-func (a *app) flagDeleteCommand() *cobra.Command {
+func (a *app) warnAboutRouting(old, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
+	missing := slices.DeleteFunc(flagrule.Selects(now), func(variant string) bool {
+		return slices.ContainsFunc(endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant })
+	})
+	if len(missing) > 0 {
+		a.warnAboutFlag("flag %s routes to a variant without endpoints: %s. To return a value instead, delete the flag and create it with --type",
+			now.Flag, strings.Join(missing, ", "))
+	}
+	if now.Extended && !old.GetExtended() {
+		a.warnAboutFlag("flag %s uses extended rules, so older SDKs skip the whole flag", now.Flag)
+	}
+}
+
+// warnAboutXDS prints the status warnings on how xDS clients route differently: all of
+// them, or those about one flag.
+func (a *app) warnAboutXDS(warnings []string, key string) {
+	for _, w := range warnings {
+		if strings.HasPrefix(w, "xDS clients ") && (key == "" || strings.Contains(w, "flag "+key+":") || strings.Contains(w, "flag "+key+" ")) {
+			a.warnAboutFlag("%s", w)
+		}
+	}
+}
+
+func (a *app) warnAboutFlag(format string, args ...any) {
+	fmt.Fprintln(a.errOut, "dona: warning:", render.Clean(fmt.Sprintf(format, args...)))
+}
+
+// flagStatus returns nil for a service that does not exist, which its first flag creates.
+func (c *connection) flagStatus(service string) (*donav1.StatusReply, error) {
+	reply, err := c.status(service)
+	var f *failure
+	if errors.As(err, &f) && f.kind == "NOT_FOUND" {
+		return nil, nil
+	}
+	return reply, err
+}
+
+func findFlag(flags []*donav1.FlagRule, key string) *donav1.FlagRule {
+	if i := slices.IndexFunc(flags, func(f *donav1.FlagRule) bool { return f.GetFlag() == key }); i >= 0 {
+		return flags[i]
+	}
+	return nil
+}
+
+// flagDeleteCommand deletes a flag or a segment, whose key starts with prefix.
+func (a *app) flagDeleteCommand(noun, prefix string) *cobra.Command {
 	var expected uint64
 	cmd := &cobra.Command{
-		Use:   "delete SERVICE FLAG",
-		Short: "Delete a flag",
-		Args:  positional("SERVICE", "FLAG"),
+		Use:   "delete SERVICE " + strings.ToUpper(noun),
+		Short: "Delete a " + noun,
+		Args:  positional("SERVICE", strings.ToUpper(noun)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := &donav1.SetFlagRequest{
-				Rule:   &donav1.FlagRule{Service: args[0], Flag: args[1]},
+				Rule:   &donav1.FlagRule{Service: args[0], Flag: prefix + args[1]},
 				Delete: true, ExpectedVersion: expected,
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
-				reply, err := call(c, "flag "+args[1], c.control.SetFlag, request)
+				reply, err := call(c, noun+" "+args[1], c.control.SetFlag, request)
 				if err != nil {
 					return err
 				}
-				return a.answer(reply, func() []string { return []string{fmt.Sprintf("deleted flag %s of %s", args[1], args[0])} })
+				return a.answer(reply, func() []string { return []string{fmt.Sprintf("deleted %s %s of %s", noun, args[1], args[0])} })
 			})
 		},
 	}
-	cmd.Flags().Uint64Var(&expected, "expected-version", 0, "delete only if the flag has this version")
+	cmd.Flags().Uint64Var(&expected, "expected-version", 0, "delete only if the "+noun+" has this version")
 	return cmd
 }
 

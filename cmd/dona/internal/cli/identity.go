@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net"
+	"slices"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"google.golang.org/grpc/credentials"
@@ -49,7 +51,7 @@ func (a *app) plaintextLoopbackHost() (plaintext bool) {
 	target, _ := a.hostAddress() // the caller has validated it
 	addresses, _ := dona.ParseTarget(target)
 	for _, address := range addresses {
-		if name, _, _ := net.SplitHostPort(address); name != "localhost" && !net.ParseIP(name).IsLoopback() {
+		if name, _, _ := net.SplitHostPort(address); !resolvesLocally(name) {
 			return false
 		}
 		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: handshakeProbeTimeout}, "tcp", address, &tls.Config{NextProtos: []string{"h2"}})
@@ -59,6 +61,12 @@ func (a *app) plaintextLoopbackHost() (plaintext bool) {
 		plaintext = plaintext || errors.As(err, new(tls.RecordHeaderError))
 	}
 	return plaintext
+}
+
+// resolvesLocally reports whether every address of name reaches the loopback interface.
+func resolvesLocally(name string) bool {
+	ips, err := net.LookupIP(cmp.Or(name, "localhost"))
+	return err == nil && !slices.ContainsFunc(ips, func(ip net.IP) bool { return !ip.IsLoopback() && !ip.IsUnspecified() })
 }
 
 // secure returns mTLS credentials, or plaintext ones without an identity. done

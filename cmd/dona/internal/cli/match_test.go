@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func TestParseMatch(t *testing.T) {
@@ -22,14 +23,14 @@ func TestParseMatch(t *testing.T) {
 		"ip CIDR 10.0.0.0/8 -> inside":   rule("ip", donav1.TargetingRule_OPERATOR_CIDR, "inside", "10.0.0.0/8"),
 		"plan in gold plan -> v2":        rule("plan", donav1.TargetingRule_OPERATOR_IN, "v2", "gold plan"),
 	} {
-		got, err := parseMatch(text)
+		got, err := flagrule.Parse(text)
 		if err != nil || !proto.Equal(got, want) {
 			t.Errorf("%q: got %v, %v, want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "country", "country in", "country in CH", "country in CH ->", "country in ,CH -> v2",
 		"country in CH,, -> v2", `country in "CH -> v2`, `country in "CH" "DE" -> v2`, "country unspecified CH -> v2", "-> v2"} {
-		if got, err := parseMatch(text); err == nil {
+		if got, err := flagrule.Parse(text); err == nil {
 			t.Errorf("%q is read as %v", text, got)
 		}
 	}
@@ -42,16 +43,16 @@ func FuzzParseMatch(f *testing.F) {
 	f.Add("beta exists -> v2")
 	f.Add("a in \"\\u202e\" -> v")
 	f.Fuzz(func(t *testing.T, text string) {
-		rule, err := parseMatch(text)
+		rule, err := flagrule.Parse(text)
 		if err != nil {
 			return
 		}
 		if render.Clean(rule.GetAttribute()) != rule.GetAttribute() || render.Clean(rule.GetVariant()) != rule.GetVariant() {
 			return // the host refuses such names
 		}
-		again, err := parseMatch(render.Match(rule))
+		again, err := flagrule.Parse(flagrule.Format(rule))
 		if err != nil || !proto.Equal(rule, again) {
-			t.Errorf("%q is read as %v, written as %q and read as %v, %v", text, rule, render.Match(rule), again, err)
+			t.Errorf("%q is read as %v, written as %q and read as %v, %v", text, rule, flagrule.Format(rule), again, err)
 		}
 	})
 }

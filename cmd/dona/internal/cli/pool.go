@@ -15,13 +15,15 @@ import (
 )
 
 func (a *app) poolCommand() *cobra.Command {
-	return group("pool", "Operate the egress plane: configuration, proxies, workers, extractions",
+	cmd := group("pool", "Operate the egress plane: configuration, proxies, workers, extractions",
 		group("config", "Validate, publish and show the egress configuration",
 			a.poolConfigCheckCommand(), a.poolConfigPublishCommand(), a.poolConfigGetCommand()),
-		a.poolProxiesCommand(), a.poolWorkersCommand(), a.poolAvailabilityCommand(),
+		a.poolServeCommand(), a.poolProxiesCommand(), a.poolWorkersCommand(), a.poolAvailabilityCommand(),
 		a.poolDrainCommand(), a.poolImportCommand(), a.poolExtractCommand(),
 		group("upstream", "Enable or disable an upstream", a.poolUpstreamCommand("enable", true), a.poolUpstreamCommand("disable", false)),
 		group("routing", "Manage routing rules", a.poolRoutingSetCommand()))
+	cmd.AddCommand(a.poolUpdateCommands()...)
+	return cmd
 }
 
 func (a *app) poolConfigCheckCommand() *cobra.Command {

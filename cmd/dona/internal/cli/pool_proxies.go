@@ -48,7 +48,7 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 			}
 			request.State = strings.ToUpper(request.State)
 			if n, ok := controlplanev1.ProxyStatus_State_value["STATE_"+request.State]; request.State != "" && (!ok || n == 0) {
-				return usage("--state must be new, available, suspect, unhealthy, extracted or expired, got %s", limits.Quote(request.State))
+				return usage("--state must be new, available, suspect, unhealthy, disabled, extracted or expired, got %s", limits.Quote(request.State))
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
 				all, err := c.proxies(request, int(limit))
@@ -70,7 +70,7 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&request.Upstream, "upstream", "", "filter by upstream")
-	fl.StringVar(&request.State, "state", "", "filter by state: new, available, suspect, unhealthy, extracted, expired")
+	fl.StringVar(&request.State, "state", "", "filter by state: new, available, suspect, unhealthy, disabled, extracted, expired")
 	fl.Uint32Var(&limit, "limit", defaultLimit, "maximum number of proxies to list")
 	return cmd
 }
@@ -121,7 +121,7 @@ func (a *app) poolWorkersCommand() *cobra.Command {
 func (a *app) poolAvailabilityCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "availability",
-		Short: "Show proxy counts by upstream and state",
+		Short: "Show proxy counts by upstream and state, and source problems",
 		Args:  positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -176,7 +176,8 @@ func (a *app) poolImportCommand() *cobra.Command {
 		Long: `Import the proxies in the file LIST into an upstream; "-" reads stdin. Proxies that already
 exist have their expiry extended. Each line is [scheme://]host:port; credentials come from
 the upstream's secretRef. Invalid lines are reported by line number and skipped. The
-exit code is 1 if no line was imported.`,
+exit code is 1 if no line was imported. For a list with credentials, use a file source or
+"dona pool serve".`,
 		Args: positional("UPSTREAM", "LIST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			raw, err := a.readInput(args[1])

@@ -4,15 +4,15 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // parseShare converts a percentage with at most two decimals to basis points.
 func parseShare(text string) (uint32, error) {
-	v, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(text, "%")), 64)
+	v, err := units.Percent(text)
 	points := math.Round(v * 100)
 	if err != nil || !(v >= 0 && v <= 100) || math.Abs(v*100-points) > 1e-9*points {
 		return 0, fmt.Errorf("must be a percentage between 0 and 100 with at most two decimals, got %s", limits.Quote(text))
@@ -29,7 +29,7 @@ func wholeUnits(d, unit time.Duration) (uint32, error) {
 }
 
 func parseSeconds(text string) (uint32, error) {
-	d, err := time.ParseDuration(text)
+	d, err := units.Duration(text)
 	if err != nil {
 		return 0, fmt.Errorf("must be a value such as 30s or 2m, got %s", limits.Quote(text))
 	}

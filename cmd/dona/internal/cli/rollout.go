@@ -63,7 +63,12 @@ func (a *app) rolloutWatchCommand() *cobra.Command {
 // watchRollout follows the newest rollout of a service to its end. dwell is how
 // long its steps last, when known.
 func (a *app) watchRollout(c *connection, service string, dwell time.Duration) error {
-	var id, mark string
+	return a.watchRolloutID(c, service, "", dwell)
+}
+
+// watchRolloutID fails if the newest rollout is not id. An empty id is the first one seen.
+func (a *app) watchRolloutID(c *connection, service, id string, dwell time.Duration) error {
+	var mark string
 	return a.follow(c, service, func(reply *donav1.StatusReply) (bool, error) {
 		st := reply.GetRollout()
 		if st == nil {

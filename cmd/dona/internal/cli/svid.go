@@ -6,20 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/agent"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 const defaultBootstrap = "127.0.0.1:7601"
@@ -154,11 +156,11 @@ func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error)
 		return nil, "", usage("--token and --token-file are mutually exclusive")
 	case f.file != "":
 		return func(context.Context) (string, error) {
-			raw, err := os.ReadFile(f.file)
+			raw, err := textfile.Read(f.file)
 			if err != nil {
 				return "", configuration("--token-file %v", err)
 			}
-			token := strings.TrimSpace(string(raw))
+			token := textfile.Trim(string(raw))
 			if token == "" {
 				return "", configuration("--token-file %s is empty", f.file)
 			}
@@ -301,7 +303,7 @@ The Unix socket is accessible only to the current user and works with any SPIFFE
   export SPIFFE_ENDPOINT_SOCKET=unix:///run/user/1000/dona/agent.sock
 
 Renewals use the hosts in --host. With --out, the SVID is also saved to a directory
-and reused after a restart.
+and reused after a restart. The socket also relays xDS; see "dona xds bootstrap".
 
 If the SVID expires during an outage, the agent enrolls again with its token. If it has no
 token, or the host rejects it, the agent exits with code 1.`,
@@ -338,6 +340,10 @@ token, or the host rejects it, the agent exits with code 1.`,
 }
 
 func (a *app) serveSVID(ctx context.Context, socket string, config identity.Config) error {
+	hosts, err := dona.ParseTarget(config.Hosts)
+	if err != nil {
+		return usage("--host %v", err)
+	}
 	listener, err := agent.Listen(socket)
 	if err != nil {
 		return &failure{code: ExitRefused, kind: "REFUSED", msg: fmt.Sprintf("cannot open socket %s: %v", render.Clean(socket), err)}
@@ -357,7 +363,8 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 	if err := a.tellSVID(s, "socket", socket); err != nil {
 		return err
 	}
-	if err := agent.Serve(serving, listener, svid); err != nil {
+	relay := agent.NewRelay(hosts, credentials.NewTLS(identity.ClientTLS(svid)), config.Log)
+	if err := agent.Serve(serving, listener, svid, relay); err != nil {
 		return failed("FAILED", "cannot serve the Workload API: %v", err)
 	}
 	if ctx.Err() == nil {

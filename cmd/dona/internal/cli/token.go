@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,9 +32,9 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			request.Name = args[0]
 			if request.Role == "" {
-				return usage("--role is required: admin, viewer or deployer")
+				return usage("--role is required: admin, viewer, deployer or evaluator")
 			}
-			if request.TtlSeconds, err = parseTokenTTL(ttl); err != nil {
+			if request.TtlSeconds, err = parseSeconds(ttl); err != nil {
 				return usage("--ttl must be a duration such as 12h or 90d, got %s", limits.Quote(ttl))
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
@@ -52,21 +51,10 @@ func (a *app) apiTokenCreateCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&request.Role, "role", "", "admin, viewer or deployer")
-	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's service, or a prefix that ends in *; may be repeated")
+	fl.StringVar(&request.Role, "role", "", "admin, viewer, deployer or evaluator")
+	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's or evaluator's service, or a prefix that ends in *; may be repeated")
 	fl.StringVar(&ttl, "ttl", "30d", "lifetime, at most 366d")
 	return cmd
-}
-
-func parseTokenTTL(text string) (seconds uint32, err error) {
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		n, err := parseCount(days)
-		if err != nil {
-			return 0, err
-		}
-		text = fmt.Sprintf("%dh", uint64(n)*24)
-	}
-	return parseSeconds(text)
 }
 
 func (a *app) apiTokenListCommand() *cobra.Command {

@@ -39,6 +39,7 @@ type Options struct {
 	Self    string           // path of this program, for the variants' processes
 	Screen  *terminal.Screen // where the story is told
 	Environ []string         // for the children; DONA_ variables are left out
+	UI      bool             // print the console's address and run until interrupted
 }
 
 // ErrUnfulfilled says that something which the demo shows did not happen.
@@ -72,6 +73,9 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	playErr := s.play(whole)
 	if playErr != nil && ctx.Err() == nil && whole.Err() != nil {
 		playErr = fmt.Errorf("%w: %w", context.Cause(whole), playErr)
+	}
+	if o.UI && playErr == nil {
+		playErr = s.keepRunning(ctx)
 	}
 	left := s.end(ctx.Err() == nil && playErr == nil)
 	if ctx.Err() != nil {

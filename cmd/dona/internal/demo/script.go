@@ -71,6 +71,9 @@ func (s *stage) opening(ctx context.Context) (err error) {
 		return err
 	}
 	s.story.tell("the host is listening on %s (pid %d)", s.ports.grpc, s.host.PID())
+	if s.options.UI {
+		s.story.tell("watch the demo at %s", s.consoleURL())
+	}
 
 	watch, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopWatch = stop

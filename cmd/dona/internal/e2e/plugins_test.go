@@ -139,7 +139,8 @@ type metricsAPI struct {
 	sync.Mutex
 	key      string
 	value    int
-	hangs    int // how many more requests get no response
+	resume   time.Time // requests get no response before this time
+	hung     int
 	requests int
 }
 
@@ -154,8 +155,8 @@ func (m *metricsAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.with(func() {
 		m.requests++
 		switch got := r.Header.Get("Authorization"); {
-		case m.hangs > 0:
-			m.hangs--
+		case time.Now().Before(m.resume):
+			m.hung++
 			hang = true
 		case got != "Bearer "+m.key:
 			http.Error(w, "invalid key "+got, http.StatusForbidden)
@@ -234,8 +235,16 @@ func TestPluginLifecycleOnTwoHosts(t *testing.T) {
 
 	s.sh("dona plugin remove metrics --plugin-dir a/plugins")
 	s.awaitOutput("dona plugin inspect metrics", "not installed")
-	api.with(func() { api.hangs, api.value = 3, 7 })
+	// Counting backend timeouts as plugin failures would quarantine it within two minutes.
+	const outage = 125 * time.Second
+	api.with(func() { api.resume, api.value = time.Now().Add(outage), 7 })
+	time.Sleep(outage)
 	s.awaitOutput(status, "ROLLED_BACK")
+	api.with(func() {
+		if api.hung < 3 {
+			t.Errorf("%d requests timed out during the outage, want at least 3", api.hung)
+		}
+	})
 	if got := s.status().GetRollout().GetAnalysis()[0]; got.Value != 7 || got.HostId != idB {
 		t.Errorf("decisive result: %v, want 7 from host b", got)
 	}

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 
 	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Certificate is a server certificate whose files are reloaded on change.
@@ -39,11 +39,11 @@ func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 }
 
 func (c *Certificate) reload() (changed bool, err error) {
-	cert, err := os.ReadFile(c.certFile)
+	cert, err := textfile.Read(c.certFile)
 	if err != nil {
 		return false, err
 	}
-	key, err := os.ReadFile(c.keyFile)
+	key, err := textfile.Read(c.keyFile)
 	if err != nil {
 		return false, err
 	}
@@ -86,7 +86,7 @@ func (c *Certificate) watch(ctx context.Context, log *slog.Logger) {
 func UpstreamTLS(caFile, serverName string) (func(service string) *tls.Config, error) {
 	config := &tls.Config{ServerName: serverName, MinVersion: tls.VersionTLS12}
 	if caFile != "" {
-		pem, err := os.ReadFile(caFile)
+		pem, err := textfile.Read(caFile)
 		if err != nil {
 			return nil, err
 		}

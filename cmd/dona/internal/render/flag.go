@@ -1,61 +1,69 @@
 package render
 
 import (
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
-// Flags is the table of a service's flags, in the order they are asked, with
-// how often each was seen in the rolling window.
-func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount) []string {
-	if len(flags) == 0 {
-		return nil
-	}
+// Flags draws a service's routing flags in evaluation order, its value flags and its
+// segments, with the number of exposures in the rolling window.
+func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount) (lines []string) {
 	seen := map[string]uint64{}
 	for _, e := range exposures {
 		seen[e.GetFlag()] += e.GetCount()
 	}
-	t := &table{right: columns(2, 4)}
-	t.add("FLAG", "STATE", "ROLLOUT", "VARIANT", "SEEN", "VERSION", "TARGETING")
+	routing, valued, named, segments := &table{right: columns(2, 4)}, &table{right: columns(4, 6)}, &table{}, &table{}
+	routing.add("FLAG", "STATE", "ROLLOUT", "VARIANT", "SEEN", "VERSION", "TARGETING")
+	valued.add("FLAG", "TYPE", "STATE", "DEFAULT", "ROLLOUT", "VALUE", "SEEN", "VERSION", "TARGETING")
+	named.add("FLAG", "VARIANT", "VALUE")
+	segments.add("SEGMENT", "VERSION", "RULES")
 	for _, f := range flags {
-		state := "on"
+		key, state, rollout := Clean(f.GetFlag()), "on", Percent(100*f.GetRolloutPercent()+f.GetRolloutFraction())
 		if f.GetDisabled() {
 			state = "disabled"
 		}
-		rules := make([]string, 0, len(f.GetTargeting()))
-		for _, r := range f.GetTargeting() {
-			rules = append(rules, Match(r))
+		count, version := strconv.FormatUint(seen[f.GetFlag()], 10), strconv.FormatUint(f.GetVersion(), 10)
+		switch {
+		case flagrule.Routes(f):
+			routing.add(key, state, rollout, dash(f.GetRolloutVariant()), count, version, flagRules(f))
+		case flagrule.IsSegment(f):
+			segments.add(strings.TrimPrefix(key, flagrule.SegmentPrefix), version, flagRules(f))
+		default:
+			valued.add(key, flagrule.TypeName(f.Type), state, dash(f.DefaultVariant), rollout, dash(f.RolloutVariant), count, version, flagRules(f))
 		}
-		t.add(Clean(f.GetFlag()), state, Percent(100*f.GetRolloutPercent()+f.GetRolloutFraction()), dash(f.GetRolloutVariant()),
-			strconv.FormatUint(seen[f.GetFlag()], 10), strconv.FormatUint(f.GetVersion(), 10), dash(strings.Join(rules, "; ")))
+		for _, v := range f.GetValues() {
+			if strings.Trim(v.Json, `"`) != v.Variant {
+				named.add(key, Clean(v.Variant), shortValue(v.Json))
+			}
+		}
 	}
-	return t.lines(s)
+	for _, t := range []*table{routing, valued, named, segments} {
+		if drawn := t.lines(s); len(drawn) > 1 {
+			lines = slices.Concat(lines, []string{""}, drawn)
+		}
+	}
+	return lines[min(1, len(lines)):]
 }
 
-// Match writes a targeting rule the way the command line reads it.
-func Match(r *donav1.TargetingRule) string {
-	op := r.GetOperator()
-	if op == donav1.TargetingRule_OPERATOR_UNSPECIFIED {
-		op = donav1.TargetingRule_OPERATOR_IN
+func flagRules(f *donav1.FlagRule) string {
+	var rules []string
+	if len(f.GetPrerequisites()) > 0 {
+		rules = append(rules, "requires "+flagrule.FormatConditions(f.Prerequisites...))
 	}
-	name := strings.ToLower(strings.TrimPrefix(op.String(), "OPERATOR_"))
-	text := Clean(r.GetAttribute()) + " " + name
-	if len(r.GetValues()) > 0 {
-		values := make([]string, len(r.GetValues()))
-		for i, v := range r.GetValues() {
-			values[i] = value(v)
-		}
-		text += " " + strings.Join(values, ",")
+	for _, r := range f.GetTargeting() {
+		rules = append(rules, flagrule.Format(r))
 	}
-	return text + " -> " + Clean(r.GetVariant())
+	return dash(strings.Join(rules, "; "))
 }
 
-// value quotes what could not be told from the rest of the rule.
-func value(v string) string {
-	if v == "" || Clean(v) != v || strings.ContainsAny(v, ",\" ") || strings.Contains(v, "->") {
-		return strconv.Quote(v)
+func shortValue(json string) string {
+	if short := fmt.Sprintf("%.100s", json); short != json {
+		json = short + "... (see --json)"
 	}
-	return v
+	return Clean(json)
 }

@@ -125,11 +125,19 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		heading = append(heading, ProxyState(state))
 	}
 	t.add(append(heading, "UNOWNED")...)
+	var sources []string
 	for _, u := range upstreams {
 		state := "enabled"
 		if !u.GetEnabled() {
 			state = "disabled"
 		}
+		if u.GetShared() {
+			state += ", shared"
+		}
+		if n := u.GetByState()["DISABLED"]; n > 0 {
+			state += fmt.Sprintf(", %d disabled", n)
+		}
+		sources = append(sources, Source(u)...)
 		if u.GetBrake() {
 			state += ", mass-failure protection" // too many fail at once: nothing is demoted
 		}
@@ -139,7 +147,25 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		}
 		t.add(append(row, strconv.FormatUint(uint64(u.GetUnownedAvailable()), 10))...)
 	}
-	return t.lines(s)
+	return append(t.lines(s), sources...)
+}
+
+// Source describes the last read of an upstream's list and its problems.
+func Source(u *controlplanev1.UpstreamAvailability) (lines []string) {
+	name, source := Clean(u.GetUpstream()), u.GetSource()
+	if source.GetReadAt() != nil {
+		lines = append(lines, fmt.Sprintf("%s: %d accepted, %d rejected", name, source.GetAccepted(), source.GetRejected()))
+	}
+	for _, line := range source.GetRejectedLines() {
+		lines = append(lines, "  "+Clean(line))
+	}
+	if more := int(source.GetRejected()) - len(source.GetRejectedLines()); more > 0 {
+		lines = append(lines, fmt.Sprintf("  and %d more", more))
+	}
+	for _, problem := range source.GetProblems() {
+		lines = append(lines, name+": "+Clean(problem))
+	}
+	return lines
 }
 
 // DrainLine says in one line how far a drain is.

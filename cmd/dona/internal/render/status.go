@@ -62,6 +62,9 @@ func (s Style) watchers(version uint64, w *donav1.WatcherSummary) []string {
 		return nil
 	}
 	line := fmt.Sprintf("%-10s %d of %d on version %d", "watchers", w.GetOnCurrentVersion(), w.GetConnected(), version)
+	if n := w.GetXdsClients(); n > 0 {
+		line += fmt.Sprintf(", %d over xDS", n)
+	}
 	if len(w.GetRejected()) == 0 {
 		return []string{line}
 	}

@@ -11,10 +11,7 @@ import (
 func (s Style) Trace(t *decide.Trace) []string {
 	out := []string{fmt.Sprintf("%s  version %d", s.Bold(Clean(t.Service)), t.Version)}
 	for _, stage := range t.Stages {
-		out = append(out, fmt.Sprintf("  %-12s %s", Clean(stage.Name), Clean(stage.Result)))
-		for _, d := range stage.Detail {
-			out = append(out, s.Dim("               "+Clean(d)))
-		}
+		out = append(out, s.Stage(stage)...)
 	}
 	r := t.Result
 	if r.Error != "" {
@@ -27,4 +24,13 @@ func (s Style) Trace(t *decide.Trace) []string {
 		by += " " + Clean(r.Flag)
 	}
 	return append(out, fmt.Sprintf("  %-12s %s  %s %s  (%s)", "decision", s.Good(Clean(r.Variant)), Clean(r.Endpoint.ID), Clean(r.Endpoint.Address), by))
+}
+
+// Stage draws one stage of a decision with its details.
+func (s Style) Stage(stage decide.Stage) []string {
+	out := []string{fmt.Sprintf("  %-12s %s", Clean(stage.Name), Clean(stage.Result))}
+	for _, d := range stage.Detail {
+		out = append(out, s.Dim("               "+Clean(d)))
+	}
+	return out
 }

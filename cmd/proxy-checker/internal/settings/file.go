@@ -27,10 +27,7 @@ func readFile(name string) (*file, error) {
 		"checker": func(v strict.Value) {
 			v.Fields(strict.Fields{"drain": func(v strict.Value) { v.Duration(&f.drain, time.Second, time.Hour) }})
 		},
-		"plugins": func(v strict.Value) {
-			v.Fields(strict.Fields{"dir": startup.Path(name, &f.dir), "probe": f.readProbes, "backoff": startup.Other, "strategy": startup.Other, "analysis": startup.Other})
-		},
-		"store": startup.Other, "audit": startup.Other, "identity": startup.Other, "http": startup.Other, "gateway": startup.Other,
+		"plugins": startup.Shared(strict.Fields{"dir": startup.Path(name, &f.dir), "probe": f.readProbes}),
 	})
 	if err != nil {
 		return nil, err
@@ -46,13 +43,20 @@ func (f *file) readProbes(v strict.Value) {
 			return
 		}
 		var c plugins.PluginConfig
+		var calls, mebibytes uint32
+		v.NotEmpty("restricted")
 		v.Fields(strict.Fields{
-			"env":              func(v strict.Value) { c.Env = f.readSecrets(v) },
-			"secrets":          func(v strict.Value) { c.Secrets = f.readSecrets(v) },
-			"deadline":         func(v strict.Value) { v.Duration(&c.Deadline, 100*time.Millisecond, time.Minute) },
-			"required":         func(v strict.Value) { v.Bool(&c.Required) },
-			"override_builtin": func(v strict.Value) { v.Bool(&c.OverrideBuiltin) },
+			"env":                func(v strict.Value) { c.Env = f.readSecrets(v) },
+			"secrets":            func(v strict.Value) { c.Secrets = f.readSecrets(v) },
+			"deadline":           func(v strict.Value) { v.Duration(&c.Deadline, 100*time.Millisecond, time.Minute) },
+			"required":           func(v strict.Value) { v.Bool(&c.Required) },
+			"override_builtin":   func(v strict.Value) { v.Bool(&c.OverrideBuiltin) },
+			"restricted":         func(v strict.Value) { v.Bool(&c.Restricted) },
+			"read_paths":         func(v strict.Value) { c.ReadPaths = config.ReadPaths(v, f.name) },
+			"maxConcurrency":     func(v strict.Value) { v.Uint(&calls, 1, 1024) },
+			"maxAddressSpaceMiB": func(v strict.Value) { v.Uint(&mebibytes, 1<<10, 1<<20) },
 		})
+		c.MaxConcurrency, c.AddressSpace = int(calls), uint64(mebibytes)<<20
 		f.plugins[plugins.ID{Kind: plugins.KindProbe, Name: name}] = c
 	})
 }

@@ -10,8 +10,9 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"os"
 	"sync/atomic"
+
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // maxPassword is the most bytes of a password.
@@ -64,14 +65,23 @@ func (s *Set) read() (map[string][sha256.Size]byte, error) {
 	return known, errors.Join(wrong...)
 }
 
+// Padded lists the clients whose password file has whitespace around the password.
+func (s *Set) Padded() (names []string) {
+	for _, c := range s.listed {
+		if password, _ := readPassword(c.PasswordFile); password != textfile.Trim(password) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
 // readPassword reads the first line of a file.
 func readPassword(file string) (string, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return "", err
 	}
 	line, rest, _ := bytes.Cut(text, []byte("\n"))
-	line = bytes.TrimSuffix(line, []byte("\r"))
 	switch {
 	case len(line) == 0:
 		return "", fmt.Errorf("%s has no password on its first line", file)

@@ -36,7 +36,10 @@ func TestCheck(t *testing.T) {
 	for _, wrong := range [][2]string{{"alice", "two"}, {"alice", ""}, {"alice", "one\n"}, {"bob", "one"}, {"nobody", "one"}, {"", ""}, {"alice", strings.Repeat("x", 1<<20)}} {
 		check(wrong[0], wrong[1], false)
 	}
-	write(t, a, "three")
+	if got := s.Padded(); len(got) != 1 || got[0] != "bob" {
+		t.Errorf("padded passwords: %v", got)
+	}
+	write(t, a, "\ufeffthree")
 	check("alice", "one", true)
 	if err := s.Reload(); err != nil {
 		t.Fatal(err)

@@ -24,6 +24,7 @@ type refusal struct {
 	why    string // for people; no addresses of proxies and no credentials
 	close  bool   // the connection is of no use any more
 	silent bool   // nobody is there to be answered
+	socks  []byte // for a SOCKS5 client; nil = the reply that matches status
 }
 
 // retryAfter is what a client is told to wait when nothing has room.
@@ -32,11 +33,12 @@ const retryAfter = 1 // second
 // proxyName is how this gateway calls itself in Proxy-Status.
 const proxyName = "proxy-gateway"
 
-func (r *refusal) append(to []byte, body bool, last bool) []byte {
+func (r *refusal) append(to []byte, proxyID string, body bool, last bool) []byte {
 	to = append(strconv.AppendInt(append(to, "HTTP/1.1 "...), int64(r.status), 10), ' ')
 	to = append(append(to, http.StatusText(r.status)...), "\r\nProxy-Status: "+proxyName+"; error="...)
 	to = append(append(to, r.token...), "; details="...)
 	to = append(appendQuoted(to, r.why), "\r\n"...)
+	to = wire.AppendProxyID(to, proxyID)
 	switch r.status {
 	case http.StatusProxyAuthRequired:
 		to = append(to, "Proxy-Authenticate: Basic realm=\"proxy-gateway\", charset=\"UTF-8\"\r\n"...)
@@ -186,6 +188,8 @@ func noResponse(err error) *refusal {
 // used for another request.
 func (c *client) answer(r *refusal) bool {
 	if r.silent {
+		c.problem = "client_disconnected"
+		c.logAccess()
 		return false
 	}
 	c.s.Stats.Own[r.status].Add(1)
@@ -193,9 +197,15 @@ func (c *client) answer(r *refusal) bool {
 	// request.
 	body := c.q.Length != 0
 	early := c.q.Connect && (r.status != http.StatusProxyAuthRequired || len(c.r.Buffered()) > 0)
-	last := r.close || body || early || !c.q.Persistent() || c.leave.Load()
-	c.w.Append(func(to []byte) []byte { return r.append(to, c.q.Method != http.MethodHead, last) })
-	if c.w.Flush() != nil {
+	last := r.close || c.socks || body || early || !c.q.Persistent() || c.leave.Load()
+	sent := c.tell(func(to []byte) []byte {
+		if c.socks {
+			return append(to, r.socksMessage()...)
+		}
+		return r.append(to, c.proxyID, c.q.Method != http.MethodHead, last)
+	})
+	c.status, c.problem = r.status, r.token
+	if c.logAccess(); !sent {
 		return false
 	}
 	if last {

@@ -204,10 +204,10 @@ func TestMemoryOfIdleTunnels(t *testing.T) {
 }
 
 // inUse is the memory that lives.
-func inUse() (heap, stacks uint64) {
+func inUse() (heap, stacks int64) {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return m.HeapAlloc, m.StackInuse
+	return int64(m.HeapAlloc), int64(m.StackInuse)
 }

@@ -1,14 +1,10 @@
 package forward
 
 import (
-	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"net"
 	"net/http"
-	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,8 +21,15 @@ type client struct {
 	w    wire.Writer
 	q    wire.Request
 	p    wire.Response
-	name string // of the client that sent the request; empty where nobody is asked
 	ip   string // where the connection comes from
+
+	socks    bool                     // the client speaks SOCKS5
+	excess   bool                     // over the connection limit
+	response wire.Reader              // of the upstream connection in use
+	header   func(name string) string // looks up a header of q
+	firstWay way                      // saves an allocation for requests that need one attempt
+	attempts
+	summary
 
 	handed atomic.Bool // the connection is a tunnel's, which ends it
 	leave  atomic.Bool // no request is taken after this one
@@ -49,10 +52,11 @@ const (
 
 func newClient(s *Server, conn net.Conn) *client {
 	c := &client{s: s, conn: newStream(conn, s.Limits.Idle)}
-	if a, err := netip.ParseAddrPort(conn.RemoteAddr().String()); err == nil {
-		c.ip = a.Addr().Unmap().String()
+	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		c.ip = a.AddrPort().Addr().Unmap().String()
 	}
-	c.ctx, c.cancel = context.WithCancel(s.end)
+	c.ctx, c.cancel = context.WithCancel(context.Background()) // Server.Close closes every client
+	c.header = func(name string) string { return string(c.q.Get(name)) }
 	c.r.Reset(c.conn)
 	c.w.Reset(c.conn)
 	return c
@@ -98,7 +102,8 @@ func (c *client) use(conn net.Conn) {
 // refuseConnection answers a connection that is one too many.
 func (c *client) refuseConnection() {
 	r := unavailable("gateway connection limit reached")
-	r.close = true
+	r.close, r.socks = true, []byte{socksVersion, methodUnacceptable}
+	c.begin()
 	c.answer(r)
 }
 
@@ -115,6 +120,7 @@ func (c *client) end() {
 func (c *client) serve() {
 	c.conn.each(c.s.Limits.Headers)
 	for c.await() {
+		c.begin()
 		c.conn.together(c.s.Limits.Headers)
 		if err := c.r.ReadRequest(&c.q); err != nil {
 			c.answer(badRequest(err))
@@ -124,6 +130,7 @@ func (c *client) serve() {
 		if !c.request() {
 			return
 		}
+		c.attempts = attempts{} // an idle client must not retain its snapshot
 		c.conn.each(c.s.Limits.Idle)
 	}
 }
@@ -141,37 +148,13 @@ func (c *client) await() bool {
 
 // request serves the request that was read, and reports whether another one may follow.
 func (c *client) request() bool {
-	if c.name = ""; c.s.Clients != nil {
-		name, why := c.login()
-		if why != "" {
-			return c.answer(&refusal{status: http.StatusProxyAuthRequired, token: "http_request_denied", why: why})
-		}
-		c.name = name
+	if why := c.login(); why != "" {
+		return c.answer(&refusal{status: http.StatusProxyAuthRequired, token: "http_request_denied", why: why})
 	}
 	if c.q.Connect {
 		return c.tunnel()
 	}
 	return c.exchange()
-}
-
-// login says who the client is, or why it is nobody. It asks for every request.
-func (c *client) login() (name, why string) {
-	if c.q.Login == nil {
-		return "", "authentication required: send Proxy-Authorization"
-	}
-	scheme, value, _ := bytes.Cut(c.q.Login, []byte(" "))
-	if !strings.EqualFold(string(scheme), "basic") {
-		return "", "only Basic authentication is supported"
-	}
-	text, err := base64.StdEncoding.DecodeString(string(bytes.Trim(value, " ")))
-	if err != nil {
-		return "", "Proxy-Authorization is not valid base64"
-	}
-	name, password, colon := strings.Cut(string(text), ":")
-	if !colon || !c.s.Clients.Check(name, password) {
-		return "", "invalid client name or password"
-	}
-	return name, ""
 }
 
 // watch calls left once if gone is true of the client's connection, about which it is asked

@@ -10,8 +10,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/fault"
-	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
 const (
@@ -24,12 +22,20 @@ var errBug = errors.New("panic while copying the body")
 
 // upload is the request's body on its way.
 type upload struct {
-	whole atomic.Bool   // it was read to its end
-	at    atomic.Int64  // when, in nanoseconds since 1970, if there is a goroutine for it
-	done  chan struct{} // nil = there is no goroutine for it
-	err   error         // of the copy, once done is closed
-	ours  bool          // it was given up
+	whole  atomic.Bool   // it was read to its end
+	at     atomic.Int64  // when, in nanoseconds since 1970, if there is a goroutine for it
+	done   chan struct{} // nil = there is no goroutine for it
+	err    error         // of the copy, once done is closed
+	ours   bool          // it was given up
+	failed atomic.Bool   // the client did not send it
 }
+
+// buffered stands for every body that is sent together with its head. It is read-only.
+var buffered = func() *upload {
+	u := &upload{}
+	u.whole.Store(true)
+	return u
+}()
 
 // recent reports whether the body is still on its way, or arrived so short a time ago.
 func (u *upload) recent(limit time.Duration) bool {
@@ -58,24 +64,43 @@ func (u *upload) finish(conn net.Conn) {
 // exchange sends the request, and the response back. It reports whether the client's
 // connection can be used for another request.
 func (c *client) exchange() bool {
+	c.replayable = c.q.Idempotent() && c.bodyBuffered()
 	w, no := c.lead()
 	if no != nil {
 		return c.answer(no)
 	}
-	defer c.done(w)
-	var r wire.Reader
-	r.Reset(w.conn)
-	defer r.Release()
-	up, err := c.send(w, &r)
-	if err != nil {
-		_ = w.conn.Close()
-		c.report(w, headers, fault.Class(err), 0)
-		if e := (*upstream.Error)(nil); errors.As(err, &e) {
-			return c.answer(notConnected(err))
+	r := &c.response
+	defer func() {
+		if r.Release(); w != nil {
+			c.done(w)
 		}
-		return c.answer(noResponse(err))
+	}()
+	var up *upload
+	for {
+		var next *way
+		if up, no, next = c.attempt(w, r); next == nil {
+			break
+		}
+		_ = w.conn.Close()
+		c.done(w)
+		w = next
+		c.use(w.conn.Conn)
 	}
-	no, last := c.receive(w, &r, up)
+	if up == buffered {
+		c.r.Discard(int(c.q.Length))
+	}
+	var last ending
+	if no == nil {
+		c.status, c.p.ProxyID = c.p.Status, c.proxyID
+		c.s.Stats.Led[min(c.status, 599)].Add(1)
+		if c.status == http.StatusSwitchingProtocols {
+			c.w.Append(func(to []byte) []byte { return append(c.p.Append(to, 1, false), r.Buffered()...) })
+			c.startTunnel(w)
+			w = nil // the tunnel owns it
+			return false
+		}
+		last = c.relay(w, r, up)
+	}
 	if up.done != nil {
 		if !up.whole.Load() || no != nil {
 			c.conn.abort() // the client's body is of no use any more
@@ -85,21 +110,24 @@ func (c *client) exchange() bool {
 		}
 		up.finish(w.conn)
 	}
+	c.sent = w.conn.written
 	reusable := no == nil && !last.broken && up.whole.Load() && (up.done == nil || up.err == nil) &&
 		c.p.Persistent() && len(r.Buffered()) == 0 && w.lease != nil
 	if reusable {
 		c.use(nil)
-		c.s.idle.put(w.at, w.conn)
+		c.s.idle.put(w.at, w.conn, w.reused)
 	} else {
 		_ = w.conn.Close()
 	}
 	c.done(w) // what follows is between the client and us
-	switch {
-	case no != nil:
+	if no != nil {
 		if fixed := c.blame(up); fixed != nil {
 			no = fixed
 		}
 		return c.answer(no)
+	}
+	c.logAccess()
+	switch {
 	case last.broken:
 		c.conn.reset()
 		return false
@@ -128,30 +156,15 @@ func (c *client) blame(up *upload) *refusal {
 
 // send writes the request's head, and its body as far as that is there already; what is
 // not yet there is sent by a goroutine.
-func (c *client) send(w *way, r *wire.Reader) (*upload, error) {
-	up := &upload{}
-	var out wire.Writer
-	// A client that waits for 100 gets to know first whether its body is wanted.
-	there := !c.q.Continue && c.q.Length >= 0 && c.q.Length <= int64(len(c.r.Buffered()))
-	err := c.sendHead(w, &out, there)
-	if broken := (*wire.Broken)(nil); w.reused && errors.As(err, &broken) && broken.Untouched {
-		// It was closed before anything went out: the same on a new one.
-		_ = w.conn.Close()
-		if err = c.open(w, w.to != c.q.Target, false); err == nil {
-			r.Reset(w.conn)
-			err = c.sendHead(w, &out, there)
-		}
-	}
-	if err != nil {
-		out.Release()
-		return nil, err
+func (c *client) send(w *way) (*upload, error) {
+	there := c.bodyBuffered()
+	if err := c.sendHead(w, there); err != nil {
+		return &upload{}, err
 	}
 	if there {
-		c.r.Discard(int(c.q.Length))
-		up.whole.Store(true)
-		out.Release()
-		return up, nil
+		return buffered, nil
 	}
+	up := &upload{}
 	c.conn.each(c.s.Limits.Idle)
 	up.done = make(chan struct{})
 	conn := w.conn
@@ -163,6 +176,8 @@ func (c *client) send(w *way, r *wire.Reader) (*upload, error) {
 			}
 		}()
 		defer c.s.survive()
+		var out wire.Writer
+		out.Reset(conn)
 		up.err = errBug // until it is known better
 		up.err = wire.Copy(&out, &c.r, c.q.Length, false, func() {
 			up.at.Store(time.Now().UnixNano())
@@ -171,26 +186,33 @@ func (c *client) send(w *way, r *wire.Reader) (*upload, error) {
 		up.ours = c.conn.aborted.Load()
 		out.Release()
 		if broken := (*wire.Broken)(nil); errors.As(up.err, &broken) && !broken.Writing {
+			up.failed.Store(true)
 			_ = conn.Close() // without all of the body there is no answer to wait for
 		}
 	}()
 	return up, nil
 }
 
+// bodyBuffered reports whether the whole body has arrived and can be sent with the head.
+func (c *client) bodyBuffered() bool {
+	return !c.q.Continue && c.q.Length >= 0 && c.q.Length <= int64(len(c.r.Buffered()))
+}
+
 // sendHead writes the head, in one write with the body if that is there.
-func (c *client) sendHead(w *way, out *wire.Writer, there bool) error {
+func (c *client) sendHead(w *way, there bool) error {
 	onward := wire.Onward{Absolute: w.absolute}
 	if w.absolute {
 		onward.Login = w.lease.Via().Authorization()
 	}
-	out.Reset(w.conn)
-	out.Append(func(to []byte) []byte {
+	c.w.Reset(w.conn) // idle until the response arrives
+	defer c.w.Reset(c.conn)
+	c.w.Append(func(to []byte) []byte {
 		if to = c.q.Append(to, onward); there {
 			to = append(to, c.r.Buffered()[:c.q.Length]...)
 		}
 		return to
 	})
-	return out.Flush()
+	return c.w.Flush()
 }
 
 // ending is how a response ended.
@@ -199,46 +221,29 @@ type ending struct {
 	broken bool // the response is not whole
 }
 
-// receive reads the response and sends it to the client. A refusal is that nothing of
-// it was sent.
-func (c *client) receive(w *way, r *wire.Reader, up *upload) (*refusal, ending) {
-	method := c.q.Method
-	minor := c.q.Minor
-	if no := c.informed(w, r, up, method); no != nil {
-		return no, ending{}
-	}
-	p := &c.p
-	if p.Status == http.StatusProxyAuthRequired || p.Status == http.StatusSwitchingProtocols {
-		no := &refusal{status: http.StatusBadGateway, token: "proxy_configuration_error", why: "the upstream proxy rejected the gateway's credentials"}
-		class := controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
-		if p.Status == http.StatusSwitchingProtocols {
-			no.token, no.why, class = "http_protocol_error", "unexpected protocol upgrade from the upstream", controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL
-		}
-		c.report(w, headers, class, p.Status)
-		return no, ending{}
-	}
-	c.report(w, headers, 0, p.Status)
-	c.s.Stats.Led[min(p.Status, 599)].Add(1)
+// relay sends the response, whose head was read, to the client.
+func (c *client) relay(w *way, r *wire.Reader, up *upload) ending {
+	p, minor := &c.p, c.q.Minor
 	var end ending
 	plain := p.Length == wire.Chunked && minor == 0
 	end.close = !c.q.Persistent() || c.leave.Load() || p.Length == wire.UntilClose || plain || !up.whole.Load()
 	c.w.Append(func(to []byte) []byte { return p.Append(to, minor, end.close) })
 	w.conn.each(c.s.Limits.Idle)
 	if err := wire.Copy(&c.w, r, p.Length, plain, nil); err != nil {
-		end.broken, end.close = true, true
+		end.broken, end.close, c.problem = true, true, "http_response_incomplete"
 	}
-	return nil, end
+	return end
 }
 
 // informed reads responses up to the one that counts, and sends what comes before it on.
-func (c *client) informed(w *way, r *wire.Reader, up *upload, method string) *refusal {
+func (c *client) informed(w *way, r *wire.Reader, up *upload) error {
 	invited := !c.q.Continue
-	w.conn.together(c.s.Limits.Headers)
-	if !invited && c.s.Limits.Continue < c.s.Limits.Headers {
+	w.conn.together(c.s.Limits.Response)
+	if !invited && c.s.Limits.Continue < c.s.Limits.Response {
 		w.conn.together(c.s.Limits.Continue)
 	}
 	for answers := 0; answers < maxInformational; {
-		err := r.ReadResponse(&c.p, method)
+		err := r.ReadResponse(&c.p, c.q.Method)
 		switch {
 		case err == nil && (!c.p.Informational() || c.p.Status == http.StatusSwitchingProtocols):
 			return nil
@@ -250,24 +255,23 @@ func (c *client) informed(w *way, r *wire.Reader, up *upload, method string) *re
 				continue
 			}
 			if !c.tell(func(to []byte) []byte { return c.p.Append(to, 1, false) }) {
-				return &refusal{silent: true, close: true}
+				return errAborted
 			}
 		case errors.Is(err, os.ErrDeadlineExceeded) && !invited:
 			// An upstream that knows nothing of 100 waits for the body, and the client for it.
 			invited = true
 			if !c.tell(func(to []byte) []byte { return append(to, "HTTP/1.1 100 Continue\r\n\r\n"...) }) {
-				return &refusal{silent: true, close: true}
+				return errAborted
 			}
-			w.conn.together(c.s.Limits.Headers)
-		case errors.Is(err, os.ErrDeadlineExceeded) && up.recent(c.s.Limits.Headers):
+			w.conn.together(c.s.Limits.Response)
+		case errors.Is(err, os.ErrDeadlineExceeded) && up.recent(c.s.Limits.Response):
 			// Its time begins when it has the whole request.
-			w.conn.together(c.s.Limits.Headers)
+			w.conn.together(c.s.Limits.Response)
 		default:
-			c.report(w, headers, fault.Class(err), 0)
-			return noResponse(err)
+			return err
 		}
 	}
-	return noResponse(&wire.Malformed{Why: "too many informational responses"})
+	return &wire.Malformed{Why: "too many informational responses"}
 }
 
 // tell sends something to the client at once.

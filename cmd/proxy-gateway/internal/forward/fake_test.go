@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
@@ -60,10 +61,16 @@ type rule struct {
 	worker.Routing
 	match   func(*worker.Request) bool // nil = all
 	proxies []*proxy
+	turn    *atomic.Int64 // for round-robin; nil = the first proxy with capacity
 }
 
 func (r *rule) pick(tried []string) forward.Lease {
-	for _, p := range r.proxies {
+	first := 0
+	if r.turn != nil {
+		first = int(r.turn.Add(1) - 1)
+	}
+	for i := range r.proxies {
+		p := r.proxies[(first+i)%len(r.proxies)]
 		if slices.Contains(tried, p.id) {
 			continue
 		}
@@ -138,17 +145,29 @@ func (v *routes) Route(q *worker.Request) (*worker.Routing, bool) {
 	return nil, true
 }
 
-func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string) forward.Lease {
+func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string) (forward.Lease, bool) {
 	rules := v.rules.Load()
 	if rules == nil {
-		return nil
+		return nil, false
 	}
 	for _, r := range *rules {
 		if r.Name == routing.Name {
-			return r.pick(tried)
+			l := r.pick(tried)
+			return l, l == nil && slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !slices.Contains(tried, p.id) })
 		}
 	}
-	return nil
+	return nil, false
+}
+
+func (v *routes) Proxies(routing *worker.Routing) (ids []string) {
+	for _, r := range *v.rules.Load() {
+		for _, p := range r.proxies {
+			if r.Name == routing.Name {
+				ids = append(ids, p.id)
+			}
+		}
+	}
+	return ids
 }
 
 func (v *routes) PickProxy(routing *worker.Routing, id string) (forward.Lease, bool) {
@@ -198,6 +217,7 @@ func start(t testing.TB, change func(*forward.Options), rules ...*rule) *gateway
 	if err != nil {
 		t.Fatal(err)
 	}
+	l = socket.Listener(l)
 	g := &gateway{t: t, address: l.Addr().String(), listener: l, view: &routes{}}
 	g.view.set(rules...)
 	o := forward.Options{

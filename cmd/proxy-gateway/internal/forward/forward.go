@@ -6,14 +6,16 @@
 // is; [Routes] say which routing it belongs to; that routing's policy judges the target;
 // a proxy is picked, or waited for (package wait); a connection is opened or taken from
 // the idle ones; then an exchange or a tunnel copies bytes until its end, and the proxy is
-// released. Another proxy is tried only while not a byte of the request went out.
+// released. A request that may have been delivered is retried only if it is idempotent
+// and fully buffered. Package outlier keeps failing proxies out of rotation.
 //
-// One goroutine serves a client's connection, one more a body that is sent, and two a
-// tunnel. Everything that may take long has a limit of time, and nothing
+// One goroutine serves a client's connection, and one more a body that is sent. Tunnels run
+// on the event loops of package socket. Everything that may take long has a limit of time, and nothing
 // on this path asks the host or the store.
 package forward
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -24,6 +26,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -37,7 +42,10 @@ type Routes interface {
 	// while there is nothing to go by, and then nothing is led anywhere.
 	Route(q *worker.Request) (r *worker.Routing, ready bool)
 	// Pick reserves a place on a proxy whose id is not in tried, nil when there is none.
-	Pick(r *worker.Routing, q *worker.Request, tried []string) Lease
+	// full reports that there are such proxies, but all are at capacity.
+	Pick(r *worker.Routing, q *worker.Request, tried []string) (l Lease, full bool)
+	// Proxies lists the IDs of a routing's proxies.
+	Proxies(r *worker.Routing) []string
 	// PickProxy reserves a place on one proxy. gone is that it cannot be used any more,
 	// rather than not now.
 	PickProxy(r *worker.Routing, proxyID string) (l Lease, gone bool)
@@ -64,13 +72,15 @@ type Clients interface {
 
 // Limits are limits of time and number. A zero takes its default.
 type Limits struct {
-	Headers   time.Duration // for a head to be complete, from a client and from an upstream: 30 s
+	Headers   time.Duration // for a head to be complete, from a client: 30 s
+	Response  time.Duration // for a response head: Headers
 	Idle      time.Duration // without a byte, of a tunnel, a body or a client between requests: 5 min
 	Total     time.Duration // of a tunnel; 0 = none
 	HalfClose time.Duration // without a byte, of a tunnel of which one direction has ended: 1 min
 	Resolve   time.Duration // for a name that the gateway resolves: 5 s
 	Continue  time.Duration // that an upstream has to answer Expect: 100-continue, before the gateway does: 1 s
 
+	Retries      int           // attempts after the first: 2; negative = none
 	Connections  int           // of clients at once: 65,536
 	Waiting      int           // requests of one routing that wait for a proxy: 1,024
 	IdlePerProxy int           // connections that are kept for the next request: 64
@@ -78,7 +88,6 @@ type Limits struct {
 }
 
 const (
-	retries     = 2               // attempts after the first
 	lingerLimit = 2 * time.Second // for a client to take an answer and close, after the last one
 	lingerBytes = 1 << 20         // that it may send meanwhile
 )
@@ -95,6 +104,8 @@ func (l *Limits) defaults() {
 		}
 	}
 	set(&l.Headers, 30*time.Second)
+	set(&l.Response, l.Headers)
+	l.Retries = cmp.Or(l.Retries, 2)
 	set(&l.Idle, 5*time.Minute)
 	set(&l.HalfClose, time.Minute)
 	set(&l.Resolve, 5*time.Second)
@@ -114,6 +125,10 @@ type Options struct {
 	Limits  Limits
 	Report  func(worker.Outcome) // must not block; nil = nobody wants to know
 	Log     *slog.Logger
+
+	Ejection outlier.Config
+	Sessions bool                   // accept usernames of the form NAME-session-ID
+	Access   func(*accesslog.Entry) // must not block; nil = no access log
 }
 
 // Server is the gateway's data path. Its methods are safe for concurrent use.
@@ -123,8 +138,12 @@ type Server struct {
 
 	idle     idle
 	sticky   sticky
+	outliers *outlier.Detector
 	queuesMu sync.RWMutex
 	queues   map[string]*wait.Queue // by routing
+
+	handoff chan *client // to a spare goroutine
+	spare   atomic.Int32
 
 	mu      sync.Mutex
 	clients map[*client]struct{}
@@ -137,14 +156,29 @@ type Server struct {
 // New returns a Server.
 func New(o Options) *Server {
 	o.Limits.defaults()
-	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}}
+	dialer := *o.Dialer
+	dialer.DialAddr, o.Dialer = socket.Dial, &dialer
+	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}, handoff: make(chan *client)}
 	s.end, s.kill = context.WithCancel(context.Background())
 	s.idle.init(o.Limits.IdlePerProxy, o.Limits.IdleUpstream, o.Routes.Current)
+	s.outliers = outlier.New(o.Ejection, o.Routes.Proxies)
+	if s.Report == nil {
+		s.Report = func(worker.Outcome) {}
+	}
 	return s
 }
 
-// Serve takes connections until the listener is closed.
-func (s *Server) Serve(l net.Listener) error {
+// Ejected counts the ejections and bans in force.
+func (s *Server) Ejected() int64 { return s.outliers.Ejected() }
+
+// Serve takes connections until the listener is closed. It is fastest with a
+// socket.Listener.
+func (s *Server) Serve(l net.Listener) error { return s.accept(l, false) }
+
+// ServeSOCKS is Serve for SOCKS5 clients.
+func (s *Server) ServeSOCKS(l net.Listener) error { return s.accept(l, true) }
+
+func (s *Server) accept(l net.Listener, socks bool) error {
 	var pause time.Duration
 	for {
 		conn, err := l.Accept()
@@ -163,8 +197,9 @@ func (s *Server) Serve(l net.Listener) error {
 		}
 		pause = 0
 		c := newClient(s, conn)
+		c.socks = socks
 		s.mu.Lock()
-		full := len(s.clients) >= s.Limits.Connections
+		c.excess = len(s.clients) >= s.Limits.Connections
 		if s.closed {
 			s.mu.Unlock()
 			_ = conn.Close()
@@ -174,19 +209,7 @@ func (s *Server) Serve(l net.Listener) error {
 		s.work.Add(1)
 		s.mu.Unlock()
 		s.Stats.Connections.Add(1)
-		go func() {
-			defer func() {
-				if !c.handed.Load() {
-					c.end()
-				}
-			}()
-			defer s.survive()
-			if full {
-				c.refuseConnection()
-			} else {
-				c.serve()
-			}
-		}()
+		s.dispatch(c)
 	}
 }
 
@@ -210,6 +233,7 @@ func (s *Server) forget(c *client) {
 // connections to proxies or with credentials of the past are closed.
 func (s *Server) Changed() {
 	s.idle.retain()
+	s.outliers.Retain(s.Routes.Current)
 	s.queuesMu.RLock()
 	defer s.queuesMu.RUnlock()
 	for _, q := range s.queues {
@@ -313,6 +337,8 @@ type Stats struct {
 	Waiting     atomic.Int64      // requests that wait for a proxy, now
 	Requests    atomic.Int64      // heads that were read
 	Retried     atomic.Int64      // attempts after a first one
+	Replayed    atomic.Int64      // requests sent again because a pooled connection had closed
+	Ejections   atomic.Int64      // including bans and extensions
 	Direct      atomic.Int64      // requests that went to their target without a proxy
 	Reused      atomic.Int64      // requests on an idle connection
 	Panics      atomic.Int64      // bugs that ended a connection

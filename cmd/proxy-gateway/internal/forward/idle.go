@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -16,7 +17,7 @@ type idle struct {
 	current func(proxyID string, version uint32) bool
 
 	mu      sync.Mutex
-	conns   map[place][]resting
+	conns   map[place]*bucket
 	perID   map[string]int
 	closed  bool
 	sweeper *time.Timer // nil while nothing is kept
@@ -29,6 +30,23 @@ type place struct {
 	to      target.Target // of a tunnel
 }
 
+// Some proxies, such as tinyproxy, close after every response without announcing it.
+const (
+	// closeGrace is how long a connection must have stayed open before it carries a request
+	// that cannot be replayed, unless its peer is known to keep connections.
+	closeGrace = 100 * time.Millisecond
+	// maxEarlyCloses in a row stop pooling until the bucket expires.
+	maxEarlyCloses = 3
+)
+
+// bucket holds the connections of one place, and what is known about its peer.
+type bucket struct {
+	list   []resting
+	used   time.Time
+	proven bool // the last reuse succeeded
+	closes int
+}
+
 type resting struct {
 	*stream
 	since time.Time
@@ -36,51 +54,69 @@ type resting struct {
 
 func (p *idle) init(most int, keep time.Duration, current func(string, uint32) bool) {
 	p.most, p.keep, p.current = most, keep, current
-	p.conns, p.perID = map[place][]resting{}, map[string]int{}
+	p.conns, p.perID = map[place]*bucket{}, map[string]int{}
 }
 
-// take returns a connection that was kept and is still open, nil when there is none.
-func (p *idle) take(at place) *stream {
+// take returns a pooled connection that is still open, or nil.
+func (p *idle) take(at place, replayable bool, now time.Time) *stream {
 	for {
 		p.mu.Lock()
-		list := p.conns[at]
-		if len(list) == 0 {
+		b := p.conns[at]
+		if b == nil || len(b.list) == 0 {
 			p.mu.Unlock()
 			return nil
 		}
-		last := list[len(list)-1]
-		p.drop(at, list[:len(list)-1], 1)
+		last, proven := b.list[len(b.list)-1], b.proven
+		p.drop(at, b, len(b.list)-1)
 		p.mu.Unlock()
-		if time.Since(last.since) < p.keep && last.quiet() {
+		age := now.Sub(last.since)
+		open := replayable || proven || age >= closeGrace || last.staysQuiet(last.since.Add(closeGrace))
+		if open && age < p.keep && last.quiet() {
 			return last.stream
 		}
-		_ = last.Close()
+		if _ = last.Close(); age < closeGrace && !proven {
+			p.closedEarly(at)
+		}
 	}
 }
 
-// drop sets what is left of a list.
-func (p *idle) drop(at place, left []resting, n int) {
-	if len(left) == 0 {
-		delete(p.conns, at)
-	} else {
-		clear(left[len(left) : len(left)+n])
-		p.conns[at] = left
-	}
-	if p.perID[at.proxyID] -= n; p.perID[at.proxyID] == 0 {
-		delete(p.perID, at.proxyID)
-	}
-}
-
-// put keeps a connection, or closes it when there is no use for it.
-func (p *idle) put(at place, s *stream) {
+// closedEarly records that the peer closed a connection that it had announced to keep.
+func (p *idle) closedEarly(at place) {
 	p.mu.Lock()
+	defer p.mu.Unlock()
+	if b := p.conns[at]; b != nil {
+		b.closes++
+		b.proven = false
+	}
+}
+
+// drop truncates a bucket to n connections.
+func (p *idle) drop(at place, b *bucket, n int) {
+	p.perID[at.proxyID] -= len(b.list) - n
+	clear(b.list[n:])
+	b.list = b.list[:n]
+}
+
+// put keeps a connection, or closes it when there is no use for it. reused reports that it
+// has served more than one request.
+func (p *idle) put(at place, s *stream, reused bool) {
+	now := time.Now()
+	p.mu.Lock()
+	b := p.conns[at]
 	// Asked under the lock, so that a change of routes either is seen here or sees this.
-	if p.closed || p.perID[at.proxyID] >= p.most || !p.current(at.proxyID, at.version) {
+	if p.closed || p.perID[at.proxyID] >= p.most || !p.current(at.proxyID, at.version) || b != nil && !reused && b.closes >= maxEarlyCloses {
 		p.mu.Unlock()
 		_ = s.Close()
 		return
 	}
-	p.conns[at] = append(p.conns[at], resting{s, time.Now()})
+	if b == nil {
+		b = &bucket{}
+		p.conns[at] = b
+	}
+	if reused {
+		b.proven, b.closes = true, 0
+	}
+	b.list, b.used = append(b.list, resting{s, now}), now
 	p.perID[at.proxyID]++
 	if p.sweeper == nil {
 		p.sweeper = time.AfterFunc(p.keep, p.sweep)
@@ -107,19 +143,20 @@ func (p *idle) sweep() {
 func (p *idle) remove(which func(place, resting) bool) {
 	var gone []*stream
 	p.mu.Lock()
-	for at, list := range p.conns {
-		left := list[:0]
-		for _, r := range list {
+	for at, b := range p.conns {
+		left := b.list[:0]
+		for _, r := range b.list {
 			if which(at, r) {
 				gone = append(gone, r.stream)
 			} else {
 				left = append(left, r)
 			}
 		}
-		if n := len(list) - len(left); n > 0 {
-			p.drop(at, left, n)
+		if p.drop(at, b, len(left)); len(left) == 0 && time.Since(b.used) >= p.keep {
+			delete(p.conns, at)
 		}
 	}
+	maps.DeleteFunc(p.perID, func(_ string, n int) bool { return n == 0 })
 	p.mu.Unlock()
 	for _, s := range gone {
 		_ = s.Close()

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -18,9 +19,9 @@ import (
 type way struct {
 	conn     *stream
 	routing  string
-	policy   *target.Policy
-	lease    Lease // nil = without a proxy
-	at       place // where the connection is kept afterwards
+	binding  *binding // that counts this attempt as a use
+	lease    Lease    // nil = without a proxy
+	at       place    // where the connection is kept afterwards
 	to       target.Target
 	absolute bool
 	reused   bool
@@ -37,31 +38,6 @@ func (c *client) done(w *way) {
 	}
 }
 
-// report tells what came of an attempt through a proxy.
-func (c *client) report(w *way, stage controlplanev1.Outcome_Stage, class controlplanev1.ErrorClass, status int) {
-	if w.lease == nil {
-		return
-	}
-	took := time.Since(w.began)
-	if stage != controlplanev1.Outcome_STAGE_TUNNEL { // which lasts as long as its client likes
-		w.lease.Observe(took, class == 0)
-	}
-	if c.s.Report == nil {
-		return
-	}
-	c.s.Report(worker.Outcome{
-		ProxyID: w.lease.ProxyID(), Routing: w.routing, Stage: stage, Success: class == 0, Class: class, Status: status,
-		Latency: took, TargetHost: c.q.Target.Host(),
-	})
-}
-
-func (c *client) ask() *worker.Request {
-	return &worker.Request{
-		Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip,
-		Header: func(name string) string { return string(c.q.Get(name)) },
-	}
-}
-
 // rule finds the request's routing and lets its policy judge the target. Addresses
 // are set where the gateway resolves names: they are the ones that were judged.
 func (c *client) rule(q *worker.Request) (*worker.Routing, []netip.AddrPort, *refusal) {
@@ -72,6 +48,7 @@ func (c *client) rule(q *worker.Request) (*worker.Routing, []netip.AddrPort, *re
 	case routing == nil:
 		return nil, nil, &refusal{status: 421, token: "destination_not_found", why: "no routing matches this client, method and target"}
 	}
+	c.routingName = routing.Name
 	policy := routing.Policy
 	if routing.Resolve != controlplanev1.Resolve_RESOLVE_PINNED {
 		if err := policy.Check(q.Target); err != nil {
@@ -102,91 +79,57 @@ func (c *client) forbidden(to target.Target, err error) *refusal {
 }
 
 // lead finds a way for the request, or says what the client is answered.
-func (c *client) lead() (*way, *refusal) {
-	q := c.ask()
-	routing, addresses, no := c.rule(q)
+func (c *client) lead() (w *way, no *refusal) {
+	c.query = worker.Request{Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip, Sticky: c.session, Header: c.header}
+	if c.routing, c.addresses, no = c.rule(&c.query); no != nil {
+		return nil, no
+	}
+	lease, no := c.acquire()
+	switch {
+	case lease != nil:
+		if w = c.connect(lease); w == nil { // failing proxies are no reason to go direct
+			no = c.last
+		}
+	case no == nil:
+		w, no = c.fallBack(&c.query, c.routing)
+	}
+	if no != nil {
+		c.settle(nil)
+	}
+	return w, no
+}
+
+// acquire picks or waits for the first proxy. It returns neither a lease nor a refusal if
+// the request may go direct.
+func (c *client) acquire() (Lease, *refusal) {
+	queued := c.routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT
+	if !queued || c.s.queue(c.routing.Name).Len() == 0 {
+		switch lease, why := c.choose(c.routing); {
+		case lease != nil, why != stickyLost && c.routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT:
+			return lease, nil
+		case why == stickyLost || !queued:
+			return nil, why.refusal()
+		}
+	}
+	lease, no := c.wait(&c.query, c.routing)
 	if no != nil {
 		return nil, no
 	}
-	var tried []string
-	var last *refusal
-	for attempt := 0; ; attempt++ {
-		lease, lost := c.pick(q, routing, tried)
-		if lost {
-			return nil, lostProxy()
-		}
-		if lease == nil && len(tried) == 0 {
-			if lease, no = c.wait(q, routing); no != nil {
-				return nil, no
-			}
-			if lease != nil { // things may have changed meanwhile
-				name := routing.Name
-				if routing, addresses, no = c.rule(q); no == nil && routing.Name != name {
-					no = unavailable("the routing changed while this request waited for a proxy")
-				}
-				if no != nil {
-					lease.Release()
-					c.s.wake()
-					return nil, no
-				}
-			}
-		}
-		if lease == nil {
-			if last != nil { // proxies were there and failed, which is no reason to go without one
-				return nil, last
-			}
-			if routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT {
-				return c.fallBack(q, routing)
-			}
-			return nil, unavailable("no healthy proxy with free capacity")
-		}
-		if attempt > 0 {
-			c.s.Stats.Retried.Add(1)
-		}
-		w := &way{routing: routing.Name, policy: routing.Policy, lease: lease, to: q.Target, began: time.Now()}
-		if len(addresses) > 0 {
-			one := addresses[attempt%len(addresses)]
-			w.to = target.Target{Addr: one.Addr(), Port: one.Port()}
-		}
-		err := c.open(w, len(addresses) > 0, true)
-		if err == nil {
-			c.stay(routing, lease.ProxyID())
-			return w, nil
-		}
-		var e *upstream.Error
-		errors.As(err, &e)
-		if e != nil && e.Class != controlplanev1.ErrorClass_ERROR_CLASS_CANCELED {
-			c.report(w, e.Stage, e.Class, e.Status)
-		}
-		c.s.Log.Debug("attempt failed", "proxy", lease.ProxyID(), "routing", routing.Name, "error", err)
-		last = notConnected(err)
-		tried = append(tried, lease.ProxyID())
-		c.done(w)
-		strict := c.bound(routing)
-		if routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_FAILOVER {
-			c.s.sticky.forget(c.who(routing), tried[len(tried)-1])
-		}
-		// Not a byte went out: another proxy may try, unless it is this machine that fails.
-		if attempt == retries || strict || c.ctx.Err() != nil || e == nil || e.Local && e.Class != controlplanev1.ErrorClass_ERROR_CLASS_POLICY {
-			return nil, last
-		}
+	routing, addresses, no := c.rule(&c.query) // the policy may have changed
+	if no == nil && routing.Name != c.routing.Name {
+		no = unavailable("the routing changed while this request waited for a proxy")
 	}
+	if no != nil {
+		lease.Release()
+		c.s.wake()
+		return nil, no
+	}
+	c.routing, c.addresses = routing, addresses
+	return lease, nil
 }
 
-// pick asks for a proxy, unless others wait for one.
-func (c *client) pick(q *worker.Request, routing *worker.Routing, tried []string) (lease Lease, lost bool) {
-	if routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT && len(tried) == 0 && c.s.queue(routing.Name).Len() > 0 {
-		return nil, false
-	}
-	return c.choose(q, routing, tried)
-}
-
-// wait waits for a proxy where the routing says so. No lease and no refusal is that it
-// does not.
+// wait queues the request until a proxy is free.
 func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, no *refusal) {
-	if routing.OnUnavailable != controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT {
-		return nil, nil
-	}
 	ctx, cancel := context.WithTimeout(c.ctx, routing.WaitTimeout)
 	defer cancel()
 	left := false
@@ -196,12 +139,18 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 	})
 	c.s.Stats.Waiting.Add(1)
 	name, changed, lost := routing.Name, false, false
-	err := c.s.queue(name).Wait(ctx, c.who(routing).client, func() wait.Result {
+	lane := c.sessionKey(routing).client
+	if routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT {
+		lane += ":" + c.session // each waits for its own proxy
+	}
+	err := c.s.queue(name).Wait(ctx, lane, func() wait.Result {
 		now, ready := c.s.Routes.Route(q)
 		if changed = !ready || now == nil || now.Name != name; changed {
 			return wait.Served
 		}
-		lease, lost = c.choose(q, now, nil)
+		var why shortage
+		lease, why = c.choose(now)
+		lost = why == stickyLost
 		switch {
 		case lease != nil || lost:
 			return wait.Served
@@ -220,11 +169,11 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 	case left || c.ctx.Err() != nil:
 		return nil, &refusal{silent: true, close: true}
 	case errors.Is(err, wait.ErrFull):
-		return nil, unavailable("no healthy proxy with free capacity, and " + err.Error())
+		return nil, unavailable("no proxy is free, and " + err.Error())
 	case err != nil:
 		return nil, unavailable("timed out waiting for a proxy")
 	case lost:
-		return nil, lostProxy()
+		return nil, stickyLost.refusal()
 	case changed:
 		if _, _, no := c.rule(q); no != nil {
 			return nil, no
@@ -266,23 +215,26 @@ func (c *client) direct(q *worker.Request, routing *worker.Routing) (*way, *refu
 		return nil, notConnected(err)
 	}
 	c.s.Stats.Direct.Add(1)
+	conn = socket.Adopt(conn)
 	w := &way{routing: routing.Name, to: q.Target, conn: newStream(conn, c.s.Limits.Idle), began: time.Now()}
 	c.use(conn)
 	return w, nil
 }
 
 // open opens a connection through the way's proxy, or takes an idle one.
-func (c *client) open(w *way, pinned, reuse bool) error {
+func (c *client) open(w *way, reuse bool) error {
 	p := w.lease.Via()
 	// A name that was resolved here goes on as an address. In absolute form the target's
 	// server would then not learn its own name.
-	w.absolute = !c.q.Connect && p.Absolute() && !pinned
+	// An upgrade needs a tunnel too: most proxies drop it, and one that only relays the 101
+	// would leave the client talking to the proxy, outside the target policy.
+	w.absolute = !c.q.Connect && !c.q.WebSocket && p.Absolute() && len(c.addresses) == 0
 	w.at = place{proxyID: w.lease.ProxyID(), version: w.lease.CredentialVersion()}
 	if !w.absolute {
 		w.at.to = w.to
 	}
 	if !c.q.Connect && reuse {
-		if w.conn = c.s.idle.take(w.at); w.conn != nil {
+		if w.conn = c.s.idle.take(w.at, c.replayable, w.began); w.conn != nil {
 			c.s.Stats.Reused.Add(1)
 			w.reused = true
 			c.use(w.conn.Conn)

@@ -34,7 +34,7 @@ func (g *gateway) seen() []string {
 	return out
 }
 
-// Another proxy is tried while nothing went out, at most twice, and never after.
+// Another proxy is tried at most twice, and never after a POST was sent.
 func TestRetries(t *testing.T) {
 	refuses := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Status: 403})
 	for _, c := range []struct {
@@ -48,7 +48,7 @@ func TestRetries(t *testing.T) {
 		{"the third", postShop, []*proxytest.Server{closedPort(t), closedPort(t)}, 200, "[DIAL REFUSED 0 false DIAL REFUSED 0 false RESPONSE_HEADERS UNSPECIFIED 200 true]", 1},
 		{"not the fourth", getShop, []*proxytest.Server{closedPort(t), closedPort(t), closedPort(t)}, 502, "[DIAL REFUSED 0 false DIAL REFUSED 0 false DIAL REFUSED 0 false]", 0},
 		{"a refused tunnel", connectShop, []*proxytest.Server{refuses, closedPort(t)}, 502, "[PROXY_HANDSHAKE PROXY_STATUS 403 false DIAL REFUSED 0 false DIAL REFUSED 0 false]", 1},
-		{"not what went out", getShop, []*proxytest.Server{scripted(t).Server}, 502, "[RESPONSE_HEADERS RESET 0 false]", 0},
+		{"a GET that was sent", getShop, []*proxytest.Server{scripted(t).Server}, 200, "[RESPONSE_HEADERS RESET 0 false RESPONSE_HEADERS UNSPECIFIED 200 true]", 1},
 		{"not a body that went out", postShop, []*proxytest.Server{scripted(t).Server}, 502, "[RESPONSE_HEADERS RESET 0 false]", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -1,6 +1,8 @@
 package forward
 
 import (
+	"container/list"
+	"slices"
 	"sync"
 	"time"
 
@@ -8,118 +10,161 @@ import (
 	"github.com/dodona-project/dodona/sdk/worker"
 )
 
-// maxSticky is how many clients are remembered. Beyond it any of them is forgotten.
+// maxSticky limits the bindings. Beyond it, the least recently used one is evicted.
 const maxSticky = 1 << 16
 
-// sticky remembers which proxy a client used, for routings that say so.
+// sticky binds sessions to proxies. A binding is made under the same lock as the pick, so
+// concurrent first requests share a proxy. Callers of its methods hold mu.
 type sticky struct {
 	mu      sync.Mutex
-	entries map[stays]remembered
+	entries map[sessionKey]*list.Element
+	recent  list.List // of *binding, most recently used first
 }
 
-// stays is a client of a routing, by its name, or by its address where nobody is asked for
-// a name.
-type stays struct{ routing, client string }
+// sessionKey identifies a client by name or else address, and one of its sessions.
+type sessionKey struct{ routing, client, session string }
 
-type remembered struct {
+type binding struct {
+	key         sessionKey
 	proxyID     string
 	since, used time.Time
+	uses        int // requests that connected through the proxy; 0 = provisional
 }
 
-// recall returns the proxy of a client, empty when there is none any more.
-func (s *sticky) recall(who stays, how *controlplanev1.Stickiness) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r, ok := s.entries[who]
-	if !ok {
-		return ""
+// find returns a binding that has not expired, or nil.
+func (s *sticky) find(key sessionKey, how *controlplanev1.Stickiness) *binding {
+	e := s.entries[key]
+	if e == nil {
+		return nil
 	}
-	now := time.Now()
+	b, now := e.Value.(*binding), time.Now()
 	over := func(since time.Time, limit time.Duration) bool { return limit > 0 && now.Sub(since) >= limit }
-	if over(r.since, how.GetTtl().AsDuration()) || over(r.used, how.GetIdle().AsDuration()) {
-		delete(s.entries, who)
-		return ""
+	if over(b.since, how.GetTtl().AsDuration()) || over(b.used, how.GetIdle().AsDuration()) {
+		s.remove(b)
+		return nil
 	}
-	r.used = now
-	s.entries[who] = r
-	return r.proxyID
+	b.used = now
+	s.recent.MoveToFront(e)
+	return b
 }
 
-// remember has a client stay with a proxy, unless it stays with one.
-func (s *sticky) remember(who stays, proxyID string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if _, ok := s.entries[who]; ok {
-		return
-	}
+func (s *sticky) add(key sessionKey, proxyID string) *binding {
 	if s.entries == nil {
-		s.entries = map[stays]remembered{}
+		s.entries = map[sessionKey]*list.Element{}
 	}
-	for other := range s.entries {
-		if len(s.entries) < maxSticky {
-			break
-		}
-		delete(s.entries, other)
+	if len(s.entries) == maxSticky {
+		s.remove(s.recent.Back().Value.(*binding))
 	}
 	now := time.Now()
-	s.entries[who] = remembered{proxyID, now, now}
+	b := &binding{key: key, proxyID: proxyID, since: now, used: now}
+	s.entries[key] = s.recent.PushFront(b)
+	return b
 }
 
-// forget ends a client's stay with a proxy.
-func (s *sticky) forget(who stays, proxyID string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.entries[who].proxyID == proxyID {
-		delete(s.entries, who)
-	}
+func (s *sticky) remove(b *binding) {
+	s.recent.Remove(s.entries[b.key])
+	delete(s.entries, b.key)
 }
 
-// bound reports whether the client can use the proxy that it stays with and no other.
-func (c *client) bound(routing *worker.Routing) bool {
-	return routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT && c.s.sticky.recall(c.who(routing), routing.Stickiness) != ""
-}
-
-// who is the client of a request: it may stay with a proxy, and takes turns with others.
-func (c *client) who(routing *worker.Routing) stays {
+func (c *client) sessionKey(routing *worker.Routing) sessionKey {
 	if c.name != "" {
-		return stays{routing.Name, "name " + c.name}
+		return sessionKey{routing.Name, c.name, c.session}
 	}
-	return stays{routing.Name, "address " + c.ip}
+	return sessionKey{routing.Name, c.ip, c.session}
 }
 
-// choose picks a proxy: the one that the client stays with, if there is one. lost is
-// that this one is gone, and that the routing allows no other.
-func (c *client) choose(q *worker.Request, routing *worker.Routing, tried []string) (lease Lease, lost bool) {
+// withBinding calls do under the lock with the request's binding, which may be nil. It
+// does nothing if the request is not sticky. A named session is always sticky.
+func (c *client) withBinding(routing *worker.Routing, do func(b *binding, strict bool)) (isSticky bool) {
 	mode := routing.Stickiness.GetMode()
-	if mode == controlplanev1.Stickiness_MODE_UNSPECIFIED || len(tried) > 0 {
-		return c.s.Routes.Pick(routing, q, tried), false
+	if mode == controlplanev1.Stickiness_MODE_UNSPECIFIED && c.session == "" {
+		return false
 	}
-	who := c.who(routing)
-	id := c.s.sticky.recall(who, routing.Stickiness)
-	if id == "" {
-		return c.s.Routes.Pick(routing, q, nil), false
-	}
-	lease, gone := c.s.Routes.PickProxy(routing, id)
-	if lease != nil {
-		return lease, false
-	}
-	if gone {
-		c.s.sticky.forget(who, id) // the next request begins anew
-	}
-	if mode == controlplanev1.Stickiness_MODE_STRICT {
-		return nil, gone
-	}
-	return c.s.Routes.Pick(routing, q, nil), false
+	c.s.sticky.mu.Lock()
+	defer c.s.sticky.mu.Unlock()
+	do(c.s.sticky.find(c.sessionKey(routing), routing.Stickiness), mode == controlplanev1.Stickiness_MODE_STRICT)
+	return true
 }
 
-// stay remembers the proxy of a request, once a connection to it stands.
-func (c *client) stay(routing *worker.Routing, proxyID string) {
-	if routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_UNSPECIFIED {
-		c.s.sticky.remember(c.who(routing), proxyID)
-	}
+// bound reports whether the request can use only its sticky proxy.
+func (c *client) bound(routing *worker.Routing) (bound bool) {
+	c.withBinding(routing, func(b *binding, strict bool) { bound = strict && b != nil })
+	return bound
 }
 
-// lostProxy is the answer to a client whose proxy is gone.
-func lostProxy() *refusal {
-	return &refusal{status: 502, token: "destination_unavailable", why: "this client's sticky proxy is unavailable; the next request will use another proxy"}
+// choose picks the request's sticky proxy, or the next one in rotation.
+func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
+	if !c.withBinding(routing, func(b *binding, strict bool) { lease, why = c.chooseSticky(routing, b, strict) }) {
+		return c.rotate(routing)
+	}
+	return lease, why
+}
+
+func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) (lease Lease, why shortage) {
+	if b != nil {
+		ejected, banned := c.s.outliers.Excluded(routing, b.proxyID)
+		failed := slices.Contains(c.tried, b.proxyID)
+		gone := !failed && (ejected || banned && !strict)
+		if !gone && !failed {
+			lease, gone = c.s.Routes.PickProxy(routing, b.proxyID)
+		}
+		switch {
+		case lease != nil, !gone && strict:
+			return lease, allFull
+		case !gone:
+			return c.rotate(routing) // for this request only
+		}
+		c.s.sticky.remove(b)
+		if strict && b.uses > 0 {
+			return nil, stickyLost
+		}
+	}
+	if lease, why = c.rotate(routing); lease != nil {
+		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID())
+	}
+	return lease, why
+}
+
+// confirmBinding records that the request is connected through w. It returns false if a
+// concurrent failure has moved a strict session to another proxy.
+func (c *client) confirmBinding(w *way) bool {
+	ok := true
+	c.withBinding(c.routing, func(b *binding, strict bool) {
+		if b == nil {
+			b = c.s.sticky.add(c.sessionKey(c.routing), w.at.proxyID)
+		}
+		if b.proxyID != w.at.proxyID {
+			ok = !strict
+		} else if w.binding != b {
+			b.uses++
+			w.binding = b
+		}
+	})
+	return ok
+}
+
+// undoBinding follows a failed attempt. It removes a binding that no other request has
+// used, and a failover binding whose proxy is certainly at fault.
+func (c *client) undoBinding(w *way, proxyFault bool) {
+	c.withBinding(c.routing, func(b *binding, strict bool) {
+		if b == nil || b.proxyID != w.at.proxyID {
+			return
+		}
+		if w.binding == b {
+			b.uses--
+			w.binding = nil
+		}
+		if b.uses == 0 || proxyFault && !strict {
+			c.s.sticky.remove(b)
+		}
+	})
+}
+
+// moveBinding moves a failover session to the proxy that succeeded where its own failed.
+func (c *client) moveBinding(w *way) {
+	c.withBinding(c.routing, func(b *binding, strict bool) {
+		if b != nil && !strict && slices.Contains(c.tried, b.proxyID) {
+			b.proxyID, b.since = w.at.proxyID, b.used
+		}
+	})
 }

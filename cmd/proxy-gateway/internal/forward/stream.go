@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"os"
 	"sync"
@@ -11,8 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
@@ -21,9 +21,8 @@ import (
 // and one writes at a time; abort and Close are for any.
 type stream struct {
 	net.Conn
-	plain *net.TCPConn // Conn itself when it is TCP and nothing else
-	tcp   *net.TCPConn // what carries Conn, if that is TCP
-	quick *direct      // to plain's socket, nil without one
+	plain *socket.Conn // Conn itself, if the event loops drive it directly
+	tcp   tcpConn      // what carries Conn, if that is TCP
 
 	limit time.Duration // of each read, or of all of them together
 	whole bool          // all together, from the first one that waits
@@ -31,26 +30,27 @@ type stream struct {
 
 	readBy, writeBy time.Time // the deadlines that are set
 	writeLimit      time.Duration
-	small           []byte // of a tunnel's side that is no plain TCP
-	bulk            bool   // much came through it
+	written         int64 // bytes, for the access log
 	aborted         atomic.Bool
 }
 
 func newStream(conn net.Conn, write time.Duration) *stream {
 	s := &stream{Conn: conn, writeLimit: write}
-	if s.plain, _ = conn.(*net.TCPConn); s.plain != nil {
-		if raw, err := s.plain.SyscallConn(); err == nil {
-			s.quick = newDirect(raw)
-		}
-	}
+	s.plain, _ = conn.(*socket.Conn)
 	s.tcp = carrier(conn)
 	return s
 }
 
+// tcpConn is a *socket.Conn or a *net.TCPConn.
+type tcpConn interface {
+	syscall.Conn
+	SetLinger(seconds int) error
+}
+
 // carrier is the TCP connection below.
-func carrier(conn net.Conn) *net.TCPConn {
+func carrier(conn net.Conn) tcpConn {
 	switch c := conn.(type) {
-	case *net.TCPConn:
+	case tcpConn:
 		return c
 	case *tls.Conn:
 		return carrier(c.NetConn())
@@ -85,7 +85,9 @@ func (s *stream) arm() error {
 		return nil
 	}
 	s.armed = true
-	if err := due(&s.readBy, s.limit, s.SetReadDeadline); err != nil {
+	if s.plain != nil {
+		s.plain.SetReadTimeout(s.limit)
+	} else if err := due(&s.readBy, s.limit, s.SetReadDeadline); err != nil {
 		return err
 	}
 	if s.aborted.Load() { // after the deadline was set, or abort's would be overwritten
@@ -98,20 +100,22 @@ func (s *stream) Read(p []byte) (int, error) {
 	if err := s.arm(); err != nil {
 		return 0, err
 	}
-	if s.quick != nil {
-		return s.quick.read(p)
-	}
 	return s.Conn.Read(p)
 }
 
-func (s *stream) Write(p []byte) (int, error) {
-	if err := due(&s.writeBy, s.writeLimit, s.SetWriteDeadline); err != nil {
-		return 0, err
+func (s *stream) Write(p []byte) (n int, err error) {
+	if s.plain != nil {
+		n, err = s.plain.TryWrite(p) // usually all of it, without a deadline
 	}
-	if s.quick != nil {
-		return s.quick.write(p)
+	if err == nil && n < len(p) {
+		if err = due(&s.writeBy, s.writeLimit, s.SetWriteDeadline); err == nil {
+			var more int
+			more, err = s.Conn.Write(p[n:])
+			n += more
+		}
 	}
-	return s.Conn.Write(p)
+	s.written += int64(n)
+	return n, err
 }
 
 // noDeadline is none.
@@ -141,9 +145,6 @@ func (s *stream) reset() {
 	_ = s.Conn.Close()
 }
 
-// piece is how much is left to the kernel at once before limits are looked at.
-const piece = 1 << 20
-
 // ReadFrom copies a body from another stream to this one, in the kernel where both are
 // plain TCP. It is what wire.Copy uses for what is long.
 func (s *stream) ReadFrom(r io.Reader) (int64, error) {
@@ -157,55 +158,32 @@ func (s *stream) ReadFrom(r io.Reader) (int64, error) {
 		return s.copyFrom(r, left)
 	}
 	var sum int64
-	for left > 0 {
+	for sum < left {
 		if err := from.arm(); err != nil {
 			return sum, err
 		}
-		if err := due(&s.writeBy, s.writeLimit, s.SetWriteDeadline); err != nil {
-			return sum, &wire.Broken{Writing: true, Err: err}
+		if err := from.plain.AwaitReadable(); err != nil {
+			return sum, err
 		}
-		part := io.LimitedReader{R: from.plain, N: min(left, piece)}
-		n, err := s.plain.ReadFrom(&part)
-		sum, left = sum+n, left-n
-		switch {
-		case err == nil && part.N > 0:
-			return sum, nil // the end
-		case n > 0 && errors.Is(err, os.ErrDeadlineExceeded) && !from.aborted.Load():
-			from.readBy, s.writeBy = time.Time{}, time.Time{} // it moved: it was not idle
-		case err != nil:
-			return sum, &wire.Broken{Writing: isWriting(err, s), Err: err}
+		n, writing, err := s.splice(from, left-sum)
+		if sum += int64(n); errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return sum, &wire.Broken{Writing: writing, Err: err}
 		}
 	}
 	return sum, nil
 }
 
-// isWriting says of an error of the kernel's copy, which does not name a side, whether it
-// is of the one that was written to.
-func isWriting(err error, to *stream) bool {
-	if errors.Is(err, syscall.EPIPE) {
-		return true
+// splice moves the data that has arrived at from. Both streams must be plain.
+func (s *stream) splice(from *stream, most int64) (n int, writing bool, err error) {
+	if err := due(&s.writeBy, s.writeLimit, s.SetWriteDeadline); err != nil {
+		return 0, true, err
 	}
-	look := hungUp
-	switch {
-	case errors.Is(err, syscall.ECONNRESET):
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		look = takesNothing
-	default:
-		return false
-	}
-	raw, failed := to.plain.SyscallConn()
-	if failed != nil {
-		return true
-	}
-	is := false
-	failed = raw.Control(func(fd uintptr) { is = look(int(fd)) })
-	return failed != nil || is
-}
-
-// takesNothing reports whether a socket has no room for what is written to it.
-func takesNothing(fd int) bool {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)
-	return err == nil && n == 0
+	n, writing, err = socket.Splice(s.plain, from.plain, int(min(most, math.MaxInt32)))
+	s.written += int64(n)
+	return n, writing, err
 }
 
 const (
@@ -240,6 +218,9 @@ func (s *stream) copyFrom(r io.Reader, left int64) (sum int64, err error) {
 // quiet reports whether an idle connection is open and has nothing to read, which it
 // should not have.
 func (s *stream) quiet() bool {
+	if s.plain != nil {
+		return s.plain.Quiet()
+	}
 	if s.tcp == nil {
 		return true
 	}
@@ -250,4 +231,15 @@ func (s *stream) quiet() bool {
 	quiet := false
 	err = raw.Control(func(fd uintptr) { quiet = nothingToRead(int(fd)) })
 	return err == nil && quiet
+}
+
+// staysQuiet waits until a deadline and reports whether the connection stayed open and idle.
+func (s *stream) staysQuiet(until time.Time) bool {
+	s.readBy = until
+	if s.SetReadDeadline(until) != nil {
+		return false
+	}
+	_, err := s.Conn.Read(make([]byte, 1))
+	s.readBy = noDeadline
+	return errors.Is(err, os.ErrDeadlineExceeded) && s.SetReadDeadline(noDeadline) == nil
 }

@@ -2,9 +2,8 @@ package forward
 
 import (
 	"errors"
-	"io"
 	"net"
-	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,38 +13,59 @@ import (
 )
 
 const (
-	ticks    = 4 // looks at a tunnel in its idle time
-	fullRuns = 4 // full buffers in a row after which the kernel copies
+	idleChecks    = 4 // per idle timeout
+	shortestCheck = time.Millisecond
 )
 
 // tunnel serves a CONNECT. It reports whether another request may follow, which is so
-// only after an answer of the gateway's own. A tunnel that stands goes on by itself, on
-// goroutines whose stacks never held more than it takes: there may be very many.
+// only after an answer of the gateway's own. An established tunnel leaves this goroutine.
 func (c *client) tunnel() bool {
 	w, no := c.lead()
 	if no != nil {
 		return c.answer(no)
 	}
-	if w.lease != nil {
-		w.lease.Observe(time.Since(w.began), true)
-	}
+	c.settle(w)
+	c.status = 200
 	c.s.Stats.Led[200].Add(1)
-	_, err := io.WriteString(c.conn, "HTTP/1.1 200 Connection established\r\n\r\n")
-	// What the client sent with its CONNECT is the tunnel's.
-	if early := c.r.Buffered(); err == nil && len(early) > 0 {
-		if _, err = w.conn.Write(early); err != nil {
-			c.report(w, controlplanev1.Outcome_STAGE_TUNNEL, fault.Class(err), 0)
+	c.w.Append(func(to []byte) []byte {
+		if c.socks {
+			return append(to, socksReply(replySucceeded)...)
 		}
+		return append(wire.AppendProxyID(append(to, "HTTP/1.1 200 Connection established\r\n"...), c.proxyID), "\r\n"...)
+	})
+	c.startTunnel(w)
+	return false
+}
+
+// endTunnel reports a tunnel and releases its proxy.
+func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
+	_ = w.conn.Close()
+	if w.lease != nil {
+		c.s.Report(c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0))
+	}
+	c.sent, c.problem = w.conn.written, tokens[class]
+	c.logAccess()
+	c.done(w)
+}
+
+// startTunnel sends the pending response and hands the client and w over to a tunnel.
+func (c *client) startTunnel(w *way) {
+	if c.w.Flush() != nil {
+		c.endTunnel(w, 0)
+		return
+	}
+	// What the client sent with its CONNECT is the tunnel's.
+	if early := c.r.Buffered(); len(early) > 0 {
 		c.s.Stats.Up.Add(int64(len(early)))
+		if _, err := w.conn.Write(early); err != nil {
+			c.endTunnel(w, fault.Class(err))
+			return
+		}
 	}
-	if err != nil {
-		_ = w.conn.Close()
-		c.done(w)
-		return false
-	}
+	c.attempts = attempts{count: c.count} // a long tunnel must not retain its snapshot
 	c.r.Release()
 	c.w.Release()
-	c.q, c.p = wire.Request{Target: c.q.Target}, wire.Response{}
+	c.q, c.p = wire.Request{Method: c.q.Method, Target: c.q.Target}, wire.Response{}
 	t := &tunnel{c: c, w: w}
 	t.open.Store(2)
 	c.s.Stats.Tunnels.Add(1)
@@ -53,12 +73,12 @@ func (c *client) tunnel() bool {
 		t.total = time.AfterFunc(c.s.Limits.Total, c.close)
 	}
 	c.handed.Store(true)
-	go t.upstream()
-	go t.downstream()
-	return false
+	t.mu.Lock()
+	t.idle = time.AfterFunc(t.interval(), t.checkIdle)
+	t.mu.Unlock()
+	t.up.start(t, c.conn, w.conn, &c.s.Stats.Up)
+	t.down.start(t, w.conn, c.conn, &c.s.Stats.Down)
 }
-
-var errIdle = errors.New("idle timeout")
 
 // tunnel copies both ways between two connections until both directions have ended, or
 // one of them is broken or both are idle; then both connections are closed. It ends the
@@ -68,172 +88,66 @@ type tunnel struct {
 	w     *way
 	total *time.Timer // nil = no limit
 
-	moved  atomic.Uint64 // rises when something came on either side
-	half   atomic.Bool   // one direction has ended
-	open   atomic.Int32  // directions
-	failed atomic.Int32  // the first error that is the upstream's, by its class
+	up, down pump
+	open     atomic.Int32 // directions
+	failed   atomic.Int32 // the first error that is the upstream's, by its class
+
+	mu    sync.Mutex
+	idle  *time.Timer
+	quiet int  // consecutive idle checks without traffic
+	half  bool // one direction has ended
 }
 
-// upstream copies what the client sends.
-func (t *tunnel) upstream() {
-	writing, err := t.copy(t.c.conn, t.w.conn, &t.c.s.Stats.Up)
-	t.ended(writing, err)
+func (t *tunnel) interval() time.Duration {
+	limit := t.c.s.Limits.Idle
+	if t.half {
+		limit = min(limit, t.c.s.Limits.HalfClose)
+	}
+	return max(limit/idleChecks, shortestCheck)
 }
 
-// downstream copies what the target sends.
-func (t *tunnel) downstream() {
-	writing, err := t.copy(t.w.conn, t.c.conn, &t.c.s.Stats.Down)
-	t.ended(!writing, err)
+func (t *tunnel) checkIdle() {
+	t.mu.Lock()
+	t.quiet++
+	if up, down := t.up.active(), t.down.active(); up || down {
+		t.quiet = 0
+	}
+	expired := t.quiet >= idleChecks
+	if !expired && t.open.Load() > 0 {
+		t.idle.Reset(t.interval())
+	}
+	if t.mu.Unlock(); expired {
+		t.c.close()
+	}
+}
+
+// halfClose records EOF in one direction, and reports whether it is the first.
+func (t *tunnel) halfClose() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.half {
+		return false
+	}
+	t.half, t.quiet = true, 0
+	t.idle.Reset(t.interval())
+	return true
 }
 
 // ended ends a direction, and with the second one the tunnel.
 func (t *tunnel) ended(upstreams bool, err error) {
-	if upstreams && err != nil && !errors.Is(err, errIdle) && !errors.Is(err, net.ErrClosed) {
-		t.failed.CompareAndSwap(0, int32(fault.Class(err)))
+	if err != nil {
+		if upstreams && !errors.Is(err, net.ErrClosed) {
+			t.failed.CompareAndSwap(0, int32(fault.Class(err)))
+		}
+		t.c.close()
 	}
 	if t.open.Add(-1) > 0 {
 		return
 	}
-	if t.total != nil {
+	if t.idle.Stop(); t.total != nil {
 		t.total.Stop()
 	}
-	_ = t.w.conn.Close()
-	t.c.report(t.w, controlplanev1.Outcome_STAGE_TUNNEL, controlplanev1.ErrorClass(t.failed.Load()), 0)
-	t.c.done(t.w)
+	t.c.endTunnel(t.w, controlplanev1.ErrorClass(t.failed.Load()))
 	t.c.s.Stats.Tunnels.Add(-1)
 	t.c.end()
-}
-
-// copy copies one direction and passes its end on. writing says that an error is not of
-// the side that is read.
-func (t *tunnel) copy(from, to *stream, count *atomic.Int64) (writing bool, err error) {
-	writing, err = t.pump(from, to, count)
-	if err == nil && t.half.Swap(true) {
-		return false, nil // both have ended: what closes the connections says so to both sides
-	}
-	if err == nil {
-		writing, err = true, to.closeWrite()
-	}
-	if err != nil {
-		_ = from.Conn.Close()
-		_ = to.Conn.Close()
-		return writing, err
-	}
-	_ = to.SetReadDeadline(longAgo) // the other direction has less time now
-	return false, nil
-}
-
-// patience is how a direction sees that its tunnel is idle.
-type patience struct {
-	seen  uint64
-	since time.Time
-}
-
-// still says, when a read had no result in time, whether there is to be another one, and
-// sets how long that waits.
-func (t *tunnel) still(from *stream, p *patience) bool {
-	for {
-		now := time.Now()
-		if moved := t.moved.Load(); moved != p.seen || p.since.IsZero() {
-			p.seen, p.since = moved, now
-		}
-		limit, half := t.c.s.Limits.Idle, t.half.Load()
-		if half {
-			limit = min(limit, t.c.s.Limits.HalfClose)
-		}
-		left := limit - now.Sub(p.since)
-		if left <= 0 || from.SetReadDeadline(now.Add(min(left, max(limit/ticks, time.Millisecond)))) != nil {
-			return false
-		}
-		if half == t.half.Load() {
-			return true
-		}
-	}
-}
-
-// pump copies until the end of from.
-func (t *tunnel) pump(from, to *stream, count *atomic.Int64) (writing bool, err error) {
-	var p patience
-	if !t.still(from, &p) {
-		return false, errIdle
-	}
-	for full := 0; ; {
-		data, err := from.some()
-		n := len(data)
-		var failed error
-		if n > 0 {
-			t.moved.Add(1)
-			count.Add(int64(n))
-			_, failed = to.Write(data)
-		}
-		if giveBack(data); failed != nil {
-			return true, failed
-		}
-		if full++; n < copySize {
-			full = 0
-		}
-		switch {
-		case errors.Is(err, io.EOF):
-			return false, nil
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			if !t.still(from, &p) {
-				return false, errIdle
-			}
-		case err != nil:
-			return false, err
-		case full >= fullRuns && from.plain != nil && to.plain != nil:
-			full = 0
-			if end, writing, err := t.splice(from, to, &p, count); end || err != nil {
-				return writing, err
-			}
-		}
-	}
-}
-
-// splice has the kernel copy for as long as there is much to copy.
-func (t *tunnel) splice(from, to *stream, p *patience, count *atomic.Int64) (end, writing bool, err error) {
-	for {
-		if err := due(&to.writeBy, to.writeLimit, to.SetWriteDeadline); err != nil {
-			return false, true, err
-		}
-		part := io.LimitedReader{R: from.plain, N: piece}
-		n, err := to.plain.ReadFrom(&part)
-		if n > 0 {
-			t.moved.Add(1)
-			count.Add(n)
-		}
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			if !t.still(from, p) {
-				return false, false, errIdle
-			}
-			to.writeBy = noDeadline
-			return false, false, nil
-		case err != nil:
-			return false, isWriting(err, to), err
-		case part.N > 0:
-			return true, false, nil
-		}
-	}
-}
-
-// some reads what there is. Who gets something gives it back. While there is nothing to
-// read no buffer is held, if the side is plain TCP; else a small one, unless much came
-// shortly before.
-func (s *stream) some() ([]byte, error) {
-	if s.quick != nil {
-		return s.quick.borrow()
-	}
-	if !s.bulk {
-		if s.small == nil {
-			s.small = make([]byte, smallSize)
-		}
-		n, err := s.Conn.Read(s.small)
-		s.bulk = n == smallSize
-		return s.small[:n], err
-	}
-	buf := copyBuffers.Get().(*[copySize]byte)
-	n, err := s.Conn.Read(buf[:])
-	s.bulk = !errors.Is(err, os.ErrDeadlineExceeded)
-	return buf[:n], err
 }

@@ -29,28 +29,38 @@ type file struct {
 	drain   time.Duration
 	allow   []target.Class
 	roots   string
+	Forwarding
 }
 
 // readFile reads a file, none when it has no name.
-func readFile(name string) (*file, error) {
+func readFile(name string, dev bool) (*file, error) {
 	f := &file{control: startup.ControlPlane{Key: "gatewayTLS", Kind: "worker"}, drain: defaultDrain}
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"gateway": func(v strict.Value) {
+			v.NotEmpty("clients")
 			v.Fields(strict.Fields{
 				"listen":  func(v strict.Value) { v.String(&f.listen, nil) },
 				"anybody": func(v strict.Value) { v.Bool(&f.anybody) },
 				"upstreams": func(v strict.Value) {
+					v.NotEmpty("ca")
 					v.Fields(strict.Fields{"ca": startup.Path(name, &f.roots), "allow": f.readClasses})
 				},
-				"clients": func(v strict.Value) { f.readClients(name, v) },
-				"limits":  f.readLimits,
+				"clients":     func(v strict.Value) { f.readClients(name, v) },
+				"limits":      f.readLimits,
+				"retries":     f.readRetries,
+				"ejection":    f.readEjection,
+				"socksListen": func(v strict.Value) { v.String(&f.SOCKSListen, nil) },
+				"sessions":    func(v strict.Value) { v.Bool(&f.Sessions) },
+				"accessLog":   func(v strict.Value) { f.readAccessLog(name, v) },
 			})
 		},
-		"store": startup.Other, "audit": startup.Other, "identity": startup.Other, "plugins": startup.Other, "http": startup.Other, "checker": startup.Other,
 	})
 	if err != nil {
 		return nil, err
+	}
+	if dev {
+		f.control.Plain, f.allow = true, append(f.allow, target.Loopback)
 	}
 	return f, f.control.Check()
 }
@@ -107,6 +117,7 @@ func (f *file) readLimits(v strict.Value) {
 	v.Fields(strict.Fields{
 		"headers": duration(&l.Headers), "idle": duration(&l.Idle), "tunnel": duration(&l.Total), "halfClose": duration(&l.HalfClose),
 		"resolve": duration(&l.Resolve), "continue": duration(&l.Continue), "drain": duration(&f.drain), "idleUpstream": duration(&l.IdleUpstream),
+		"dial": duration(&f.DialTimeout), "handshake": duration(&f.HandshakeTimeout), "response": duration(&l.Response),
 		"connections": number(&l.Connections), "waiting": number(&l.Waiting), "idlePerProxy": number(&l.IdlePerProxy),
 	})
 }

@@ -6,7 +6,6 @@ package settings
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"time"
@@ -32,6 +31,7 @@ type Settings struct {
 	Limits      forward.Limits
 	DrainLimit  time.Duration
 	LogLevel    string
+	Forwarding
 
 	AllowUpstream []target.Class // of addresses that proxies have only where it is allowed
 	UpstreamCA    string         // file of what HTTPS proxies are verified with; empty = the system's
@@ -47,7 +47,9 @@ const (
 
 type given struct {
 	Settings
-	file string
+	file     string
+	sessions string
+	dev      string
 }
 
 func (g *given) command() startup.Command {
@@ -57,13 +59,17 @@ func (g *given) command() startup.Command {
 		Identity: "worker and instance IDs",
 		Options: []startup.Option{
 			{Flag: "control-plane", Variable: "PROXY_POOL_CONTROL_PLANE_ADDRESS", Help: "comma-separated control plane addresses (host:port)", Value: &g.ControlPlane},
-			{Flag: "cluster-id", Variable: "PROXY_POOL_CLUSTER_ID", Help: "cluster ID; must match cluster.id in the pool configuration", Value: &g.ClusterID},
-			{Flag: "worker-id", Variable: "PROXY_POOL_WORKER_ID", Help: "worker ID; must be unique among running gateways", Value: &g.WorkerID},
-			{Flag: "instance-id", Variable: "PROXY_POOL_INSTANCE_ID", Help: "ID of this process", Value: &g.InstanceID},
+			{Flag: "cluster-id", Variable: "PROXY_POOL_CLUSTER_ID", Help: "cluster ID; must match cluster.id in the pool configuration (default \"default\")", Value: &g.ClusterID},
+			{Flag: "worker-id", Variable: "PROXY_POOL_WORKER_ID", Help: "worker ID; must be unique among running gateways (default: from the certificate or listen address)", Value: &g.WorkerID},
+			{Flag: "instance-id", Variable: "PROXY_POOL_INSTANCE_ID", Help: "ID of this process (default random)", Value: &g.InstanceID},
 			{Flag: "zone", Variable: "PROXY_POOL_ZONE", Help: "availability zone of this process", Value: &g.Zone},
 			{Flag: "config", Variable: "PROXY_POOL_CONFIG", Help: "YAML configuration file", Value: &g.file},
 			{Flag: "listen", Variable: "PROXY_POOL_LISTEN", Help: "listen address for clients (default " + DefaultListen + ")", Value: &g.Listen},
+			{Flag: "socks-listen", Variable: "PROXY_POOL_SOCKS_LISTEN", Help: "listen address for SOCKS5 clients (default off)", Value: &g.SOCKSListen},
+			{Flag: "sessions", Variable: "PROXY_POOL_SESSIONS", Help: "keep one proxy for each username of the form NAME-session-ID", Value: &g.sessions, Switch: true},
+			{Flag: "access-log", Variable: "PROXY_POOL_ACCESS_LOG", Help: "file for a JSON line per request, or - for standard output (default off)", Value: &g.AccessLog},
 			{Flag: "admin-listen", Variable: "PROXY_POOL_ADMIN_LISTEN", Help: "listen address for /healthz, /readyz and /metrics (default off)", Value: &g.AdminListen},
+			{Flag: "dev", Variable: "PROXY_POOL_DEV", Help: "use a local dona-host --dev in plaintext, and allow proxies on loopback", Value: &g.dev, Switch: true},
 			{Flag: "log-level", Variable: "PROXY_POOL_LOG_LEVEL", Help: "debug, info, warn or error (default info)", Value: &g.LogLevel},
 		},
 	}
@@ -89,16 +95,14 @@ func Read(args, environ []string, stdout io.Writer) (*Settings, error) {
 
 // complete reads the file, derives what is to be derived, and checks it all.
 func (g *given) complete(auto bool) error {
-	needed := g.command().Options[:4]
-	if auto {
-		needed = needed[:2] // the certificate has the rest
+	dev, err := g.devMode()
+	if err != nil {
+		return err
 	}
-	for _, o := range needed {
-		if err := o.Given(); err != nil {
-			return err
-		}
+	if err := g.command().Options[0].Given(); err != nil {
+		return err
 	}
-	f, err := readFile(g.file)
+	f, err := readFile(g.file, dev)
 	if err != nil {
 		return err
 	}
@@ -112,10 +116,13 @@ func (g *given) complete(auto bool) error {
 			return err
 		}
 	}
+	if err := g.defaultIDs(&f.control); err != nil {
+		return err
+	}
 	if err := g.names(); err != nil {
 		return err
 	}
-	return g.check(f)
+	return errors.Join(g.check(f), g.mergeForwarding(f))
 }
 
 // names looks at who this gateway says it is.
@@ -140,7 +147,7 @@ func (g *given) check(f *file) error {
 	_, address := f.control.Addresses(g.ControlPlane)
 	var open error
 	if host, _, err := net.SplitHostPort(g.Listen); err == nil && !startup.Loopback(host) && len(g.Clients) == 0 && !f.anybody {
-		open = fmt.Errorf("-listen %s is not a loopback address and gateway.clients is empty; add clients, or set gateway.anybody to true to allow unauthenticated access", g.Listen)
+		open = unauthenticated("listen", g.Listen)
 	}
 	var same error
 	if _, port, _ := net.SplitHostPort(g.Listen); g.Listen == g.AdminListen && port != "0" {

@@ -213,6 +213,9 @@ func copyChunks(w *Writer, r *Reader, plain bool) error {
 		if err != nil {
 			return err
 		}
+		if r.response {
+			line = trimSpace(line)
+		}
 		left, err := chunkSize(line)
 		if err != nil {
 			return &Broken{Err: err}
@@ -274,14 +277,15 @@ func nextLine(w *Writer, r *Reader, longest int) ([]byte, error) {
 		data := r.Buffered()
 		if i := bytes.IndexByte(data[scanned:], '\n'); i >= 0 {
 			end := scanned + i
-			if end == 0 || data[end-1] != '\r' {
+			line, crlf := bytes.CutSuffix(data[:end], []byte("\r"))
+			if !crlf && !r.bareLF {
 				return nil, &Broken{Err: malformed("bare LF in chunked body")}
 			}
-			if end-1 > longest {
+			if len(line) > longest {
 				return nil, tooLong(longest)
 			}
 			r.Discard(end + 1)
-			return data[:end-1], nil
+			return line, nil
 		}
 		if scanned = len(data); scanned > longest+1 {
 			return nil, tooLong(longest)
@@ -322,6 +326,11 @@ func copyTrailers(w *Writer, r *Reader, plain bool) error {
 		}
 		if sum += len(line) + 2; sum > maxTrailers {
 			return &Broken{Err: malformed("trailers exceed %d bytes", maxTrailers)}
+		}
+		if r.response {
+			if line = repairField(line); line == nil {
+				continue
+			}
 		}
 		f, err := parseField(line)
 		if err != nil {

@@ -26,6 +26,7 @@ const (
 	te
 	proxyAuthorization
 	proxyConnection
+	upgrade
 )
 
 // field is one line of a head.
@@ -80,13 +81,24 @@ func parseField(line []byte) (field, error) {
 	case colon == 0 || line[colon] != ':':
 		return field{}, malformed("invalid character in header name: %.40q", line)
 	}
-	value := bytes.Trim(line[colon+1:], " \t")
+	value := trimSpace(line[colon+1:])
 	for _, c := range value {
 		if c < ' ' && c != '\t' || c == 0x7f {
 			return field{}, malformed("value of header %.40q contains control character %#02x", line[:colon], c)
 		}
 	}
 	return field{name: line[:colon], value: value, kind: kindOf(line[:colon])}, nil
+}
+
+// trimSpace removes the spaces and tabs around b.
+func trimSpace(b []byte) []byte {
+	for len(b) > 0 && (b[0] == ' ' || b[0] == '\t') {
+		b = b[1:]
+	}
+	for len(b) > 0 && (b[len(b)-1] == ' ' || b[len(b)-1] == '\t') {
+		b = b[:len(b)-1]
+	}
+	return b
 }
 
 func kindOf(name []byte) kind {
@@ -105,7 +117,7 @@ func kindOf(name []byte) kind {
 		}
 	case 7:
 		if is(name, "upgrade") {
-			return hop
+			return upgrade
 		}
 	case 10:
 		if is(name, "connection") {
@@ -117,6 +129,10 @@ func kindOf(name []byte) kind {
 	case 14:
 		if is(name, "content-length") {
 			return contentLength
+		}
+	case 15:
+		if is(name, "dodona-proxy-id") {
+			return hop
 		}
 	case 16:
 		if is(name, "proxy-connection") {
@@ -163,7 +179,7 @@ func elements(list []byte, do func([]byte)) {
 	for len(list) > 0 {
 		var one []byte
 		one, list, _ = bytes.Cut(list, []byte(","))
-		if one = bytes.Trim(one, " \t"); len(one) > 0 {
+		if one = trimSpace(one); len(one) > 0 {
 			do(one)
 		}
 	}
@@ -208,6 +224,18 @@ func (h *head) connections() error {
 		return malformed("Connection lists more than %d fields", maxNamed)
 	}
 	return nil
+}
+
+const webSocketUpgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
+
+// namesWebSocket reports whether an Upgrade field lists the WebSocket protocol.
+func (h *head) namesWebSocket() (found bool) {
+	for i := range h.fields {
+		if f := &h.fields[i]; f.kind == upgrade {
+			elements(f.value, func(one []byte) { found = found || is(one, "websocket") })
+		}
+	}
+	return found
 }
 
 // Persistent reports whether the connection may be used for another message.

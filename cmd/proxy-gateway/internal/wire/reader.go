@@ -7,6 +7,7 @@
 // before a colon, no control character; one Content-Length, or one Transfer-Encoding that
 // says chunked, never both. Whatever does not keep to that is a [*Malformed] and ends
 // its connection, because where the next message begins is then anybody's guess.
+// Responses whose syntax is wrong but unambiguous are repaired instead.
 //
 // Heads are slices of the [Reader]'s buffer and live until its next read. Nothing here
 // knows of connections, deadlines or proxies.
@@ -44,6 +45,9 @@ type Reader struct {
 	src  io.Reader
 	buf  []byte
 	r, w int // buf[r:w] is not consumed
+
+	response bool // the current message is a response
+	bareLF   bool // its head has a line without CR
 }
 
 var readerBuffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
@@ -113,8 +117,10 @@ func (b *Reader) shrink() {
 }
 
 // head returns the next head with the empty line at its end, consumed. One empty
-// line before it is skipped when lead is set.
-func (b *Reader) head(lead bool) ([]byte, error) {
+// line before it is skipped.
+func (b *Reader) head(response bool) ([]byte, error) {
+	b.response, b.bareLF = response, false
+	lead := true
 	b.shrink()
 	scanned, line := 0, 0
 	for {
@@ -129,10 +135,13 @@ func (b *Reader) head(lead bool) ([]byte, error) {
 				break
 			}
 			end := scanned + i
-			if end == 0 || data[end-1] != '\r' {
-				return nil, malformed("bare LF in header section")
-			}
 			empty := end-line == 1
+			if end == 0 || data[end-1] != '\r' {
+				if !response {
+					return nil, malformed("bare LF in header section")
+				}
+				b.bareLF, empty = true, end == line
+			}
 			scanned, line = end+1, end+1
 			if !empty {
 				continue
@@ -148,8 +157,8 @@ func (b *Reader) head(lead bool) ([]byte, error) {
 				return nil, malformed("the message begins with an empty line")
 			}
 			lead = false
-			b.r += 2
-			data = data[2:]
+			b.r += end + 1
+			data = data[end+1:]
 			scanned, line = 0, 0
 		}
 		if len(data) > MaxHead {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -19,6 +20,10 @@ type Request struct {
 	Continue bool          // the client may wait for 100 before it sends the body
 	trailers bool          // the client reads trailers
 	Login    []byte        // the value of Proxy-Authorization, nil for none
+
+	WebSocket bool // an upgrade to WebSocket, the only one that is forwarded
+
+	lastName string // the last valid target name, which the next request usually repeats
 }
 
 // ErrVersion is another version of HTTP than 1.0 and 1.1.
@@ -29,8 +34,8 @@ var ErrVersion = malformed("the request is not HTTP/1.0 or HTTP/1.1")
 // *target.Malformed for a target that is none, or what reading gave. After any of
 // them the connection is of no use.
 func (b *Reader) ReadRequest(q *Request) error {
-	*q = Request{head: head{fields: q.fields[:0], named: q.named[:0]}} // nothing of the one before, also after an error
-	text, err := b.head(true)
+	*q = Request{head: head{fields: q.fields[:0], named: q.named[:0]}, lastName: q.lastName} // nothing of the one before, also after an error
+	text, err := b.head(false)
 	if err != nil {
 		return err
 	}
@@ -41,7 +46,7 @@ func (q *Request) parse(text []byte) error {
 	line, rest, _ := bytes.Cut(text, []byte("\r\n"))
 	method, line, ok := bytes.Cut(line, []byte(" "))
 	uri, proto, both := bytes.Cut(line, []byte(" "))
-	if !ok || !both || len(method) == 0 || bytes.ContainsFunc(method, func(r rune) bool { return r >= 0x80 || !isToken(byte(r)) }) {
+	if !ok || !both || len(method) == 0 || slices.ContainsFunc(method, func(c byte) bool { return !isToken(c) }) {
 		return malformed("the request line must be a method, target and version separated by single spaces")
 	}
 	if q.Minor, ok = version(proto); !ok {
@@ -65,8 +70,8 @@ func (q *Request) parse(text []byte) error {
 	if err := q.framing(0, false); err != nil {
 		return err
 	}
-	if q.Connect && (q.sized || q.Length != 0) {
-		return malformed("CONNECT must not have Content-Length or Transfer-Encoding")
+	if q.Connect && q.Length != 0 {
+		return malformed("CONNECT must not have a body")
 	}
 	return q.meaning()
 }
@@ -100,7 +105,7 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		return malformed("request target must be an absolute http:// URL; use CONNECT for https and other schemes: %.40q", uri)
 	}
 	uri = uri[len(scheme):]
-	end := bytes.IndexAny(uri, "/?#")
+	end := slices.IndexFunc(uri, func(c byte) bool { return c == '/' || c == '?' || c == '#' })
 	if end < 0 {
 		end = len(uri)
 	}
@@ -116,10 +121,12 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		}
 		authority = authority[at+1:] // a second @ is in no host
 	}
-	if q.Target, err = target.Parse(string(authority), 80); err != nil {
+	if q.lastName != "" && string(authority) == q.lastName {
+		q.Target = target.Target{Name: q.lastName, Port: 80}
+	} else if q.Target, err = target.Parse(string(authority), 80); err != nil {
 		return err
 	}
-	q.Path = path
+	q.Path, q.lastName = path, q.Target.Name
 	return nil
 }
 
@@ -135,7 +142,7 @@ func (q *Request) meaning() error {
 			}
 			// What it says is not used: the target is in the request line. What is no
 			// host at all is refused, because others may read it in their way.
-			if bytes.ContainsAny(f.value, " \t,/\\@?#\"<>") {
+			if string(f.value) != q.Target.Name && bytes.ContainsAny(f.value, " \t,/\\@?#\"<>") {
 				return malformed("invalid Host header: %.40q", f.value)
 			}
 		case expect:
@@ -156,7 +163,17 @@ func (q *Request) meaning() error {
 		return malformed("missing Host header")
 	}
 	q.Continue = q.Continue && q.Length != 0
+	q.WebSocket = q.isNamed([]byte("upgrade")) && q.Method == "GET" && q.Minor >= 1 && q.Length == 0 && q.namesWebSocket()
 	return nil
+}
+
+// Idempotent reports whether the method allows an automatic retry.
+func (q *Request) Idempotent() bool {
+	switch q.Method {
+	case "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE":
+		return true
+	}
+	return false
 }
 
 // Onward says how a request is sent on.
@@ -199,6 +216,9 @@ func (q *Request) Append(to []byte, o Onward) []byte {
 		to = append(to, "Transfer-Encoding: chunked\r\n"...)
 	case q.sized:
 		to = append(strconv.AppendInt(append(to, "Content-Length: "...), q.Length, 10), "\r\n"...)
+	}
+	if q.WebSocket {
+		to = append(to, webSocketUpgrade...)
 	}
 	if q.trailers {
 		to = append(to, "TE: trailers\r\nConnection: TE\r\n"...)

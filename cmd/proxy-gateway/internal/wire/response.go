@@ -8,16 +8,23 @@ type Response struct {
 	head
 	Status int
 	reason []byte
+
+	ProxyID string // sent by Append as ProxyIDHeader, unless empty
 }
 
 // ReadResponse reads the next head, of a response to a request with this method. Errors
 // are as with ReadRequest.
 func (b *Reader) ReadResponse(p *Response, method string) error {
-	text, err := b.head(false)
+	text, err := b.head(true)
 	if err != nil {
 		return err
 	}
-	return p.parse(text, method)
+	if !b.bareLF && p.parse(text, method) == nil {
+		return nil
+	}
+	err = p.parse(repairHead(text), method)
+	p.close = true // an intermediary may have framed the original differently
+	return err
 }
 
 func (p *Response) parse(text []byte, method string) error {
@@ -95,12 +102,36 @@ func (p *Response) Append(to []byte, minor int, last bool) []byte {
 	if p.Length == Chunked && minor >= 1 {
 		to = append(to, "Transfer-Encoding: chunked\r\n"...)
 	}
+	to = AppendProxyID(to, p.ProxyID)
 	switch {
+	case p.WebSocket():
+		to = append(to, webSocketUpgrade...)
 	case p.Informational():
 	case last:
 		to = append(to, "Connection: close\r\n"...)
 	case minor == 0:
 		to = append(to, "Connection: keep-alive\r\n"...)
+	}
+	return append(to, "\r\n"...)
+}
+
+// WebSocket reports whether the response switches to the WebSocket protocol.
+func (p *Response) WebSocket() bool { return p.Status == 101 && p.namesWebSocket() }
+
+// ProxyIDHeader names the proxy that served a request. Received copies are removed.
+const ProxyIDHeader = "Dodona-Proxy-Id"
+
+// AppendProxyID appends a ProxyIDHeader line, unless id is empty.
+func AppendProxyID(to []byte, id string) []byte {
+	if id == "" {
+		return to
+	}
+	to = append(to, ProxyIDHeader+": "...)
+	for _, c := range []byte(id) {
+		if c <= ' ' || c > '~' {
+			c = '?'
+		}
+		to = append(to, c)
 	}
 	return append(to, "\r\n"...)
 }

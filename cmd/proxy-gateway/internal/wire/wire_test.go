@@ -99,6 +99,7 @@ func TestConnect(t *testing.T) {
 	for in, want := range map[string]string{
 		"CONNECT shop.example:443 HTTP/1.1\r\nHost: other\r\n\r\n":              "shop.example:443",
 		"CONNECT [2001:db8::1]:443 HTTP/1.1\r\nHost: x\r\n\r\n":                 "[2001:db8::1]:443",
+		"CONNECT a.example:443 HTTP/1.0\r\nContent-Length: 0\r\n\r\n":           "a.example:443",
 		"CONNECT Shop.Example.:8443 HTTP/1.0\r\n\r\n":                           "shop.example:8443",
 		"CONNECT 192.0.2.1:443 HTTP/1.1\r\nHost: 192.0.2.1:443\r\n\r\n\x16\x03": "192.0.2.1:443",
 	} {
@@ -150,7 +151,7 @@ func TestRefusedRequests(t *testing.T) {
 		post + "Transfer-Encoding: gzip\r\n\r\n", post + "Transfer-Encoding: gzip, chunked\r\n\r\n", post + "Transfer-Encoding: chunked, identity\r\n\r\n", post + "Transfer-Encoding: chunked, chunked\r\n\r\n", post + "Transfer-Encoding: identity\r\n\r\n", post + "Transfer-Encoding: xchunked\r\n\r\n", post + "Transfer-Encoding: \"chunked\"\r\n\r\n",
 		post + "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n", post + "Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n", post + "Transfer-Encoding:\r\n\r\n", post + "Transfer-Encoding: chunked;q=1\r\n\r\n", post + "Transfer-Encoding: \x0bchunked\r\n\r\n", post + "Transfer_Encoding : chunked\r\n\r\n",
 		"POST http://shop.example/ HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n",
-		"CONNECT a.example:443 HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n", "CONNECT a.example:443 HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n", "CONNECT a.example:443 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
+		"CONNECT a.example:443 HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n", "CONNECT a.example:443 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
 		"CONNECT a.example HTTP/1.1\r\nHost: x\r\n\r\n", "CONNECT http://a.example:443 HTTP/1.1\r\nHost: x\r\n\r\n", "CONNECT u@a.example:443 HTTP/1.1\r\nHost: x\r\n\r\n", "CONNECT 127.1:443 HTTP/1.1\r\nHost: x\r\n\r\n", "CONNECT a.example:443/ HTTP/1.1\r\nHost: x\r\n\r\n", "connect a.example:443 HTTP/1.1\r\nHost: x\r\n\r\n",
 		"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "GET * HTTP/1.1\r\nHost: x\r\n\r\n", "OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", "GET https://a.example/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET ftp://a.example/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET http:/a HTTP/1.1\r\nHost: x\r\n\r\n", "GET http:// HTTP/1.1\r\nHost: x\r\n\r\n", "GET http:///a HTTP/1.1\r\nHost: x\r\n\r\n",
 		"GET http://a@b@c.example/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://a.example\\@b.example/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://a.example/#f HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://a.example:/x\x00 HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://[::1/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://0x7f.1/ HTTP/1.1\r\nHost: x\r\n\r\n", "GET http://a%2eexample/ HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -227,8 +228,8 @@ func TestResponseIsSentOn(t *testing.T) {
 		}
 	}
 	for _, in := range []string{
-		"HTTP/1.1 200 OK\n\n", "\r\nHTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 20 OK\r\n\r\n", "HTTP/1.1 2000 OK\r\n\r\n", "HTTP/1.1  200 OK\r\n\r\n", "HTTP/1.1 099 OK\r\n\r\n", "HTTP/2.0 200 OK\r\n\r\n", "ICY 200 OK\r\n\r\n", "HTTP/1.1 200 O\x00K\r\n\r\n", "HTTP/1.1 200 O\rK\r\n\r\n", "220 mail.example ESMTP\r\n\r\n",
-		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n", "HTTP/1.1 200 OK\r\nA: b\r\n c\r\n\r\n", "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+		"\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 20 OK\r\n\r\n", "HTTP/1.1 2000 OK\r\n\r\n", "HTTP/1.1  200 OK\r\n\r\n", "HTTP/1.1 099 OK\r\n\r\n", "HTTP/2.0 200 OK\r\n\r\n", "ICY 200 OK\r\n\r\n", "HTTP/1.1 200 O\x00K\r\n\r\n", "HTTP/1.1 200 O\rK\r\n\r\n", "220 mail.example ESMTP\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n", "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
 	} {
 		var p wire.Response
 		var malformed *wire.Malformed
@@ -355,7 +356,7 @@ func FuzzRequest(f *testing.F) {
 			t.Fatalf("%q is sent on with length %d, want %d", in, theirs.ContentLength, want)
 		}
 		for _, name := range []string{"Proxy-Authorization", "Proxy-Connection", "Keep-Alive", "Upgrade"} {
-			if _, there := theirs.Header[name]; there {
+			if _, there := theirs.Header[name]; there && !(name == "Upgrade" && q.WebSocket && theirs.Header.Get(name) == "websocket") {
 				t.Fatalf("%q is sent on with %s", in, name)
 			}
 		}

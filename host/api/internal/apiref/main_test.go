@@ -90,6 +90,12 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	if receiver == "Access" {
 		receiver = "accessServer"
 	}
+	if receiver == "Insights" {
+		receiver = "insightsServer"
+	}
+	if receiver == "Declarative" {
+		receiver = "declarativeServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}

@@ -30,6 +30,7 @@ type gather struct {
 	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
 	gap       bool // an audit did not fit
+	counted   bool // the host accepts exposure counts
 }
 
 type callKey struct {
@@ -229,24 +230,7 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 			})
 		}
 	}
-	for k, x := range g.exposures {
-		digest := k.unit.digest()
-		note := func(flag int32, n *exposure, reason donav1.Reason) {
-			b.Exposures = append(b.Exposures, &donav1.Exposure{
-				Flag: k.program.Flag(flag), Service: k.program.Service(), Variant: n.variant, Reason: reason,
-				UnitDigest: digest[:], UnixMs: n.at, ConfigVersion: k.program.Version(),
-			})
-		}
-		for i := range x.notes {
-			n := &x.notes[i]
-			for left := n.missed; left != 0; left &= left - 1 {
-				note(int32(bits.TrailingZeros64(left)), n, donav1.Reason_REASON_DEFAULT)
-			}
-			if n.flag >= 0 {
-				note(n.flag, n, donav1.Reason(n.reason))
-			}
-		}
-	}
+	b.Exposures = g.exposureItems()
 	for k, n := range g.audits {
 		a := &donav1.AuditEvent{
 			Service: k.program.Service(), UnixMs: k.second * 1000, Decision: donav1.AuditEvent_DECISION_ALLOW,

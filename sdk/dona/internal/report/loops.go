@@ -11,34 +11,46 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/backoff"
 )
 
-// foldEvery is how often the queues are emptied while there is traffic. Without
-// any, the folder sleeps.
-const foldEvery = 10 * time.Millisecond
+// The queues are emptied every foldEvery under heavy traffic. With fewer than fewEvents
+// per round, waking up costs more than the events do, so rounds are further apart.
+// Without traffic the goroutine sleeps.
+const (
+	foldEvery     = 10 * time.Millisecond
+	slowFoldEvery = 200 * time.Millisecond
+	fewEvents     = 16
+)
 
 // fold empties the queues into the batch that gathers.
 func (r *Reporter) fold() {
 	defer close(r.folded)
-	tick := time.NewTicker(foldEvery)
-	defer tick.Stop()
-	for {
-		if !r.drain() {
+	timer := time.NewTimer(foldEvery)
+	defer timer.Stop()
+	for pause := foldEvery; ; {
+		switch events := r.drain(); {
+		case events >= fewEvents:
+			pause = foldEvery
+		case events > 0:
+			pause = min(2*pause, slowFoldEvery)
+		default:
 			// Sleep, unless something came between looking and saying so.
-			tick.Stop()
 			r.asleep.Store(true)
-			if r.drain() && r.asleep.CompareAndSwap(true, false) {
-				tick.Reset(foldEvery)
+			if r.drain() > 0 && r.asleep.CompareAndSwap(true, false) {
 				continue
 			}
 			select {
 			case <-r.wake:
+				signal(r.due)
 			case <-r.closing:
 				r.drain()
 				return
 			}
-			tick.Reset(foldEvery)
 		}
+		if slow := pause > foldEvery; slow != r.slow.Load() {
+			r.slow.Store(slow)
+		}
+		timer.Reset(pause)
 		select {
-		case <-tick.C:
+		case <-timer.C:
 		case <-r.hurry:
 		case <-r.closing:
 			r.drain()
@@ -47,32 +59,34 @@ func (r *Reporter) fold() {
 	}
 }
 
-// drain takes in all that is queued and reports whether there was anything.
-func (r *Reporter) drain() bool {
+// drain takes in all that is queued and returns the number of events. It wakes the
+// sender for the first item of a batch, and when the batch is half full.
+func (r *Reporter) drain() (events int) {
 	now := time.Now()
-	any, half := false, false
+	due := false
 	for _, q := range r.rings {
 		lost := uint64(0)
 		r.mu.Lock()
+		empty := r.next.items() == 0
 		for range ringSize {
 			e := q.next()
 			if e == nil {
 				break
 			}
-			any = true
+			events++
 			lost += r.next.add(e, now)
 			q.release(e)
 		}
-		half = half || r.next.half()
+		due = due || empty && r.next.items() > 0 || r.next.half()
 		r.mu.Unlock()
 		if lost > 0 {
 			r.dropped.Add(lost)
 		}
 	}
-	if any || half {
+	if due {
 		signal(r.due)
 	}
-	return any
+	return events
 }
 
 // send delivers one batch after the other.
@@ -91,6 +105,8 @@ func (r *Reporter) send() {
 		}
 		if closing {
 			<-r.folded
+		} else {
+			r.drain() // a call that is no longer open must have its outcome in this batch
 		}
 		if batch := r.take(); batch != nil {
 			// The host records a skipped number as a gap, once it has seen this reporter.
@@ -149,6 +165,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 		r.gap.Store(true)
 	}
 	b := &donav1.StatsBatch{Open: open}
+	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {
 		if len(b.Applied)+len(told) > maxApplied {
@@ -177,7 +194,8 @@ const sendTimeout = 10 * time.Second
 // forgot): then it goes on under a new id, and deliver returns true.
 func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	retry := backoff.Backoff{Random: r.cfg.Random}
-	items := uint64(len(b.Calls) + len(b.Abandoned) + len(b.Exposures) + len(b.Audits))
+	merged := mergedExposures(b)
+	items := merged + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
 	lose := func(why error) {
 		r.dropped.Add(items)
 		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
@@ -188,8 +206,13 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		cancel()
 		if err == nil {
 			lost := min(uint64(ack.GetDropped()), items)
-			r.reported.Add(items - lost)
-			r.dropped.Add(lost)
+			uncounted := uint64(0)
+			if r.counted = ack.GetExposureCounts(); !r.counted && merged > 0 { // a failover to an older host
+				uncounted = min(merged, items-lost)
+				r.gap.Store(true)
+			}
+			r.reported.Add(items - lost - uncounted)
+			r.dropped.Add(lost + uncounted)
 			if now := time.Now(); lost > 0 && now.Sub(r.told) >= tellPause {
 				r.told = now
 				r.cfg.Log.Warn("host dropped report items; check for clock skew over 5 s or a deleted service or variant", "items", lost, "of", items)

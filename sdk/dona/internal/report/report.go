@@ -56,6 +56,7 @@ type Reporter struct {
 	rings [rings]*ring
 
 	asleep atomic.Bool // the folder waits for wake
+	slow   atomic.Bool // it expects little traffic
 	wake   chan struct{}
 	hurry  chan struct{} // a ring is half full: do not wait for the tick
 
@@ -78,6 +79,7 @@ type Reporter struct {
 	folded     chan struct{} // the folder has ended
 	sent       chan struct{} // the sender has ended
 	told       time.Time     // when it was last said that a host did not count items; of the sender alone
+	counted    bool          // the last host to answer accepts exposure counts; used only by the sender
 	sendCtx    context.Context
 	sendCancel context.CancelCauseFunc
 }
@@ -160,7 +162,9 @@ func (r *Reporter) Evaluation(p *decide.Program, res *decide.FlagResult, unit st
 	}
 	e.program, e.view = p, noEndpoints
 	e.missed, e.endpoint, e.flag, e.reason, e.denied = 0, res.Endpoint, res.Index, uint8(res.Reason), false
-	if res.Endpoint < 0 && res.Index < 64 {
+	if res.Value != nil {
+		e.endpoint = res.ValueIndex
+	} else if res.Endpoint < 0 && res.Index < 64 {
 		e.missed, e.flag = 1<<res.Index, -1
 	}
 	e.setUnit(unit)
@@ -208,9 +212,9 @@ func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandon
 }
 
 // rouse wakes the folder when it sleeps, and hurries it each time half a ring was
-// filled.
+// filled. A burst after little traffic hurries it sooner, or it would overflow the batch.
 func (r *Reporter) rouse(at uint64) {
-	if at%(ringSize/2) == ringSize/2-1 {
+	if at%fewEvents == fewEvents-1 && (at%(ringSize/2) == ringSize/2-1 || r.slow.Load()) {
 		signal(r.hurry)
 	}
 	if r.asleep.Load() && r.asleep.CompareAndSwap(true, false) {

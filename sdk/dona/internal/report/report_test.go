@@ -32,6 +32,7 @@ type inbox struct {
 	tries   []int
 	answer  func(n int) error // to the n-th attempt, from 0
 	dropped uint32            // of each batch
+	counts  bool              // it accepts exposure counts
 }
 
 func (i *inbox) send(_ context.Context, try int, b *donav1.StatsBatch) (*donav1.ReportAck, error) {
@@ -43,7 +44,7 @@ func (i *inbox) send(_ context.Context, try int, b *donav1.StatsBatch) (*donav1.
 			return nil, err
 		}
 	}
-	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: i.dropped}, nil
+	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: i.dropped, ExposureCounts: i.counts}, nil
 }
 
 func (i *inbox) all() []*donav1.StatsBatch {
@@ -67,6 +68,56 @@ func program(t testing.TB) *decide.Program {
 		t.Fatal(err)
 	}
 	return p
+}
+
+func TestExposureCountsAreNegotiated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box, p := &inbox{}, program(t)
+		r := start(box)
+		for i, step := range []struct {
+			newHost bool
+			items   int
+			dropped uint64
+		}{{true, 20, 0}, {true, 2, 0}, {false, 2, 18}, {false, 20, 18}} {
+			box.mu.Lock()
+			box.counts = step.newHost
+			box.mu.Unlock()
+			for n := range 20 {
+				unit := fmt.Sprint("user-", n%10)
+				res := p.Decide(&decide.Request{Unit: unit})
+				r.Decision(p, &res, unit, "")
+			}
+			time.Sleep(3 * time.Second)
+			items, total := box.all()[i].Exposures, uint32(0)
+			for _, e := range items {
+				total += max(e.Count, 1)
+			}
+			if len(items) != step.items || total != 20 || r.Stats().Dropped != step.dropped {
+				t.Errorf("batch %d: %d exposures in %d items, %+v, want %+v", i, total, len(items), r.Stats(), step)
+			}
+		}
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestBurstAfterLightTrafficIsNotDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := program(t)
+		r := start(&inbox{})
+		for n := range 5000 {
+			unit := fmt.Sprint("user-", n)
+			res := p.Decide(&decide.Request{Unit: unit})
+			r.Decision(p, &res, unit, "")
+			if time.Sleep(100 * time.Microsecond); n < 50 {
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		if err := r.Close(t.Context()); err != nil || r.Stats().Dropped != 0 {
+			t.Errorf("%+v, %v", r.Stats(), err)
+		}
+	})
 }
 
 func TestFolding(t *testing.T) {
@@ -418,11 +469,12 @@ func TestReportSurvivesCertificateExpiry(t *testing.T) {
 func TestDroppedDecisionsSkipASequenceNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box, p := &inbox{}, program(t)
+		box.answer = func(int) error { time.Sleep(time.Second); return nil }
 		r := start(box)
 		res := p.Decide(&decide.Request{})
 		for _, decisions := range []int{1, 1000, 1} { // 1,000 request IDs do not fit a batch
 			r.Decision(p, &res, "", "")
-			synctest.Wait() // the queue is now drained by a timer
+			time.Sleep(1500 * time.Millisecond) // the sender is now waiting for the host
 			for i := range decisions {
 				r.Decision(p, &res, "", time.Duration(i).String())
 			}

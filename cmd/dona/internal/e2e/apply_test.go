@@ -1,0 +1,58 @@
+//go:build linux
+
+package e2e
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestDeclarativeGuide(t *testing.T) {
+	s := newSandbox(t)
+	page, err := os.ReadFile("../../../../docs/declarative.md")
+	s.must(err)
+	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
+	s.sh("mkdir -p config/team config/.git; echo broken >config/.git/ignored.yaml")
+	s.write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
+	backend := httptest.NewServer(http.NotFoundHandler())
+	defer backend.Close()
+	register := func(variant string) {
+		s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --region eu-west --address %s", variant, backend.Listener.Addr()).
+			expectOutput("endpoint registered")
+	}
+	s.startMTLSHost("web")
+	register("v1")
+
+	s.mustPrint(5, "+ gate: sequential", "dona diff -f config")
+	s.mustPrint(0, "web: applied", "dona apply -f config --wait --reason commit-1a2b3c")
+	s.mustPrint(0, "web: unchanged", "dona diff -f config --prune")
+	s.mustPrint(0, "commit-1a2b3c", "dona attest fetch web --evidence --out report; cat report/*.json")
+	entries := s.status().AuditSequence
+	s.mustPrint(0, "web: unchanged", "dona export web | tee web.yaml | dona apply -f - --prune")
+	s.mustPrint(5, "- percent: 10%\n    + percent: 25%\n      variant: v2\n    impact: moves 15% of users", "sed s/10%/25%/ web.yaml | dona diff -f -")
+	s.mustPrint(5, `"excluded_endpoints":["v1"]`, "sed s/eu-west/us/ web.yaml | dona diff -f - --json")
+	s.mustPrint(3, "stdin:3:1: varaint: is not a setting", "sed s/^variant/varaint/ web.yaml | dona apply -f -")
+	s.mustPrint(3, "stdin:1:11: is not valid YAML: invalid UTF-8", `printf 'service: w\xe9b\n' | dona apply -f -`)
+	s.mustPrint(3, "is at revision", "sed s/10%/25%/ web.yaml | dona apply -f - --expected-revision web=0")
+	s.sh("umask 077; dona token create ci --role deployer --service web >token")
+	const ci = "dona --api-token-file token --ca-file id-web/bundle.pem --host $DONA_HTTP_LISTEN apply --wait -f "
+	s.mustPrint(1, "admin role", "sed s/eu-west/us/ web.yaml | "+ci+"-")
+	if got := s.status().AuditSequence; got != entries {
+		t.Errorf("the audit log grew from %d to %d entries", entries, got)
+	}
+
+	for exit, c := range []struct{ variant, action, state string }{{"v2", "promote --all", "PROMOTED"}, {"v3", "rollback", "ROLLED_BACK"}} {
+		register(c.variant)
+		s.sh("sed -i 's/^variant:.*/variant: %s/' web.yaml", c.variant)
+		waiting := s.start("apply-"+c.variant, "%s", ci+"web.yaml")
+		waiting.expectOutput("PROGRESSING")
+		s.sh("dona rollout %s web", c.action)
+		waiting.expectExit(exit)
+		waiting.expectOutput(c.state)
+	}
+	s.mustPrint(1, "was rolled back and is not restarted", ci+"web.yaml")
+}

@@ -1,0 +1,100 @@
+//go:build linux
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// TestDashboardAndAlerts has Prometheus scrape a host whose canary fails.
+func TestDashboardAndAlerts(t *testing.T) {
+	s := newSandbox(t, "curl", "prometheus", "promtool")
+	deploy, err := filepath.Abs("../../../../examples/deploy")
+	s.must(err)
+	s.must(os.Symlink(deploy, filepath.Join(s.dir, "deploy")))
+	s.sh("promtool test rules deploy/prometheus/alerts_test.yml")
+
+	m := s.newMailbox()
+	s.startMTLSHost("web")
+	s.sh("dona token create prometheus --role viewer >token")
+	s.write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
+rule_files: [deploy/prometheus/alerts.yml]
+scrape_configs:
+  - job_name: dodona
+    scheme: https
+    tls_config: {ca_file: id-web/bundle.pem}
+    authorization: {credentials_file: token}
+    static_configs: [{targets: [%q]}]
+`, s.sh("echo -n $DONA_HTTP_LISTEN")))
+	address := s.freeAddress()
+	s.start("prometheus", "prometheus --config.file prometheus.yml --storage.tsdb.path tsdb --web.listen-address %s", address)
+	s.registerIdleVariants()
+	s.post("ControlPlane/StartRollout", `{"service":"web","canary_variant":"v2","stable_variant":"v1","steps":[25,100],"step_seconds":600,"min_requests":10}`)
+
+	queries := append(s.dashboardQueries(), `ALERTS{alertname="DodonaRolloutRolledBack", service="web", alertstate="firing"}`,
+		`dona_variant_error_ratio{role="canary"} == 1`, `dona_variant_latency_seconds{role="stable"} > 0.018 < 0.022`)
+	// The rules' own tests supply their series, so they cannot detect a misspelled metric.
+	queries = append(queries, regexp.MustCompile(`dona_\w+`).FindAllString(s.read("deploy/prometheus/alerts.yml"), -1)...)
+	workload := s.api("id-web")
+	for _, query := range queries {
+		s.until(query+" returns data", func() bool {
+			now := time.Now().UnixMilli()
+			_, _ = workload.ReportStats(t.Context(), &donav1.StatsBatch{ReporterId: "r", Calls: []*donav1.CallOutcome{
+				{Service: "web", Variant: "v1", UnixMs: now, Count: 30, LatencyUs: 20_000, Success: true},
+				{Service: "web", Variant: "v2", UnixMs: now, Count: 10, LatencyUs: 90_000},
+			}})
+			return returnsData(address, query)
+		})
+	}
+	m.await(&m.accepted, `"summary":"web: v2 was rolled back to v1 at 25% (step 1 of 2)"`)
+	s.until("the chart shows the errors", func() bool { return strings.Contains(s.post("Insights/GetRollout", `{"service":"web"}`), `"errors":`) })
+}
+
+// dashboardQueries returns the PromQL of every panel and variable, with variables filled in.
+func (s *sandbox) dashboardQueries() (queries []string) {
+	var dashboard struct {
+		Panels     []struct{ Targets []struct{ Expr string } }
+		Templating struct {
+			List []struct{ Type, Query string }
+		}
+	}
+	variables := strings.NewReplacer("$job", "dodona", "$service", "web", "$__rate_interval", "1m")
+	s.must(json.Unmarshal([]byte(variables.Replace(s.read("deploy/grafana/dashboard.json"))), &dashboard))
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			queries = append(queries, target.Expr)
+		}
+	}
+	if len(queries) == 0 || slices.Contains(queries, "") {
+		s.Fatalf("dashboard queries: %q", queries)
+	}
+	labelValues := regexp.MustCompile(`label_values\((.*), (\w+)\)`)
+	for _, v := range dashboard.Templating.List {
+		if v.Type == "query" {
+			queries = append(queries, labelValues.ReplaceAllString(v.Query, `$1 unless on ($2) vector(0)`)) // series with the label
+		}
+	}
+	return queries
+}
+
+func returnsData(address, query string) bool {
+	resp, err := http.PostForm("http://"+address+"/api/v1/query", url.Values{"query": {query}})
+	if err != nil {
+		return false
+	}
+	defer func() { _ = resp.Body.Close() }()
+	var reply struct{ Data struct{ Result []any } }
+	return json.NewDecoder(resp.Body).Decode(&reply) == nil && len(reply.Data.Result) > 0
+}

@@ -1,0 +1,135 @@
+package forward_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/dodona-project/dodona/host/loopback"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/dodona-project/dodona/sdk/worker/target"
+	"github.com/dodona-project/dodona/sdk/worker/upstream"
+)
+
+const tinyproxyConfig = "Port PORT\nListen 127.0.0.1\nLogLevel Critical\nMaxClients 1000\nTimeout 600\nBasicAuth user secret\n"
+
+const squidConfig = `http_port 127.0.0.1:PORT
+http_access allow all
+cache deny all
+access_log none
+cache_log /dev/null
+pid_filename none
+coredump_dir none
+visible_hostname test
+dns_nameservers 127.0.0.1
+pinger_enable off
+max_filedescriptors 1024
+shutdown_lifetime 0 seconds
+`
+
+// startProgram runs a proxy until the test ends, and returns its port. PORT and FILE are
+// replaced in its arguments and configuration.
+func startProgram(t *testing.T, name, arguments, config string) uint16 {
+	if _, err := exec.LookPath(name); err != nil {
+		t.Skipf("missing tool: %s", name)
+	}
+	address, err := loopback.Free()
+	if err != nil {
+		t.Fatal(err)
+	}
+	port, file := addrPort(t, address).Port(), filepath.Join(t.TempDir(), "proxy.conf")
+	fill := strings.NewReplacer("PORT", fmt.Sprint(port), "FILE", file)
+	if err := os.WriteFile(file, []byte(fill.Replace(config)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), name)
+	for argument := range strings.FieldsSeq(arguments) {
+		cmd.Args = append(cmd.Args, fill.Replace(argument))
+	}
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, patience
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // Squid removes its shared memory
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := cmd.Wait(); t.Failed() {
+			t.Logf("%v\n%.2000s", err, &output)
+		}
+	})
+	eventually(t, name+" listens", func() bool {
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
+	return port
+}
+
+func TestRealProxies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	for _, c := range []struct {
+		name, arguments, config string
+		protocol                controlplanev1.Proxy_Protocol
+	}{
+		{"tinyproxy", "-d -c FILE", tinyproxyConfig, httpProxy},
+		{"squid", "-N -n testPORT -f FILE", squidConfig, httpProxy},
+		{"microsocks", "-i 127.0.0.1 -p PORT -u user -P secret", "", socksProxy},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			via := upstream.Proxy{Protocol: c.protocol, Host: "127.0.0.1", Port: startProgram(t, c.name, c.arguments, c.config), Username: "user", Password: "secret"}
+			var posts sync.Map
+			at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+				_, _ = io.Copy(io.Discard, r.Body)
+				if r.Method == http.MethodPost {
+					if _, twice := posts.LoadOrStore(r.URL.Path, true); twice {
+						t.Errorf("POST %s was delivered twice", r.URL.Path)
+					}
+				}
+				if strings.HasPrefix(r.URL.Path, "/drop") {
+					panic(http.ErrAbortHandler)
+				}
+				_, _ = io.WriteString(w, r.URL.Path)
+			})
+			policy, err := target.Compile(&controlplanev1.TargetPolicy{AllowPrivate: true, AllowPorts: []uint32{uint32(addrPort(t, at).Port())}}, target.Own{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := through(t)
+			r.Policy, r.proxies = policy, []*proxy{{id: "a", at: via, capacity: 10}}
+			p := &mockPool{gateway: start(t, nil, r)}
+			for i := range 10_000 {
+				path := fmt.Sprint("/", i)
+				if got := p.do("GET http://" + at + path + " HTTP/1.1\r\nHost: x\r\n\r\n"); got.status != 200 || got.body != path {
+					t.Fatalf("GET %s: %+v", path, got)
+				}
+			}
+			t.Logf("%d reused connections, %d replays", p.Stats.Reused.Load(), p.Stats.Replayed.Load())
+			// With a second proxy a retry is possible, and the origin invites it by dropping requests.
+			p.view.set(&rule{Routing: r.Routing, proxies: []*proxy{{id: "b", at: via, capacity: 10}, {id: "c", at: via, capacity: 10}}})
+			succeeded := 0
+			for i := range 300 {
+				path := fmt.Sprint("/", i)
+				if i%10 == 9 {
+					path = "/drop" + path
+				}
+				if p.do("POST http://"+at+path+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx").body == path {
+					succeeded++
+				}
+			}
+			// Up to three can race with an unannounced close before pooling stops.
+			if t.Logf("%d of 270 POSTs succeeded", succeeded); succeeded < 267 {
+				t.Fail()
+			}
+		})
+	}
+}

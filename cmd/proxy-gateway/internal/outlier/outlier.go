@@ -1,0 +1,209 @@
+// Package outlier finds bad proxies from the results of real requests and keeps them out
+// of one gateway's rotation until a trial request succeeds.
+//
+// Most failures could be the proxy's or the target's. They count against a proxy only
+// when another proxy reaches the same target. The package changes no state in the control
+// plane: it adds its verdicts to the outcomes that the gateway reports.
+package outlier
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/dodona-project/dodona/sdk/worker"
+	"github.com/dodona-project/dodona/sdk/worker/target"
+)
+
+// trialSpacing is the number of requests per failed trial, so that a long list of dead
+// proxies cannot turn every request into one.
+const trialSpacing = 10
+
+// Config sets when and for how long proxies are ejected. Zero selects the default.
+type Config struct {
+	Failures    int           // consecutive failures that eject a proxy: 3
+	Duration    time.Duration // of the first ejection; doubles each time: 10 s
+	MaxDuration time.Duration // 5 min, or Duration if that is longer
+	MaxPercent  float64       // of a routing's proxies: 50; negative disables ejection
+
+	Now func() time.Time // nil = time.Now
+}
+
+// Detector tracks the proxies of one gateway. It is safe for concurrent use.
+type Detector struct {
+	config  Config
+	members func(*worker.Routing) []string
+
+	tracking atomic.Bool  // records or unconfirmed is not empty
+	out      atomic.Int64 // ejections and bans in force
+
+	mu          sync.Mutex
+	records     map[key]*record
+	unconfirmed map[target.Target]*suspicion
+	rotations   map[string]*rotation // by routing
+	successes   uint64
+	pruned      time.Time
+}
+
+// key identifies a ban or, without a routing, a proxy's overall health.
+type key struct{ proxyID, routing string }
+
+type record struct {
+	version   uint32    // of the credential
+	streak    [2]int    // consecutive failures by Kind
+	successes uint64    // Detector.successes when the streak began
+	updated   time.Time // last failure or restoration
+
+	out     bool
+	kind    Kind // of the traffic that failed
+	until   time.Time
+	backoff time.Duration // the last one; kept after restoration in case the proxy flaps
+	onTrial bool
+}
+
+// rotation caches what the records mean for one routing.
+type rotation struct {
+	routing          *worker.Routing // nil = outdated
+	members, ejected int
+	avoid            []string // immutable
+	out              []key    // earliest expiry first
+	skip             int      // requests until the next trial
+}
+
+// New returns a Detector. members lists the IDs of a routing's proxies.
+func New(c Config, members func(*worker.Routing) []string) *Detector {
+	c.Failures = cmp.Or(c.Failures, 3)
+	c.Duration = cmp.Or(c.Duration, 10*time.Second)
+	c.MaxDuration = cmp.Or(c.MaxDuration, max(5*time.Minute, c.Duration))
+	c.MaxPercent = cmp.Or(c.MaxPercent, 50)
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+	return &Detector{
+		config: c, members: members,
+		records: map[key]*record{}, unconfirmed: map[target.Target]*suspicion{}, rotations: map[string]*rotation{},
+	}
+}
+
+// Ejected counts the ejections and bans in force.
+func (d *Detector) Ejected() int64 { return d.out.Load() }
+
+// Avoid returns the proxies that a routing should not use, which are never all of them.
+// The caller must not modify the list.
+func (d *Detector) Avoid(routing *worker.Routing) []string {
+	if d.out.Load() == 0 {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.rotation(routing).avoid
+}
+
+// Excluded reports whether sticky sessions should leave a proxy, and why.
+func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, banned bool) {
+	if d.out.Load() == 0 {
+		return false, false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	out := func(k key) bool {
+		r := d.records[k]
+		return r != nil && r.out && !r.onTrial && len(d.rotation(routing).avoid) > 0
+	}
+	return out(key{proxyID, ""}), out(key{proxyID, routing.Name})
+}
+
+// Trial permits one request through an excluded proxy. The zero value is no permit.
+type Trial struct{ key key }
+
+// ProxyID is the proxy to try, or empty.
+func (t Trial) ProxyID() string { return t.key.proxyID }
+
+// Trial returns a permit if an exclusion has expired. The caller must pass it to Record.
+// Retryable requests of the kind that failed are preferred; others qualify later.
+func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Trial {
+	if d.out.Load() == 0 {
+		return Trial{}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	rot := d.rotation(routing)
+	if rot.skip > 0 {
+		rot.skip--
+		return Trial{}
+	}
+	now := d.config.Now()
+	for _, k := range rot.out {
+		r := d.records[k]
+		overdue := now.Sub(r.until)
+		if overdue < 0 {
+			break
+		}
+		if !r.onTrial && (retryable && kind == r.kind || overdue >= d.config.Duration) {
+			r.onTrial, rot.skip = true, trialSpacing-1
+			return Trial{k}
+		}
+	}
+	return Trial{}
+}
+
+// Retain forgets proxies that left the snapshot or have a new credential.
+func (d *Detector) Retain(current func(proxyID string, version uint32) bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for k, r := range d.records {
+		if !current(k.proxyID, r.version) {
+			d.setOut(r, false)
+			delete(d.records, k)
+		}
+	}
+	d.invalidate()
+}
+
+func (d *Detector) rotation(routing *worker.Routing) *rotation {
+	rot := d.rotations[routing.Name]
+	if rot == nil {
+		rot = &rotation{}
+		d.rotations[routing.Name] = rot
+	}
+	if rot.routing == routing {
+		return rot
+	}
+	members := d.members(routing)
+	*rot = rotation{routing: routing, members: len(members), skip: rot.skip}
+	for _, id := range members {
+		for _, k := range [...]key{{id, ""}, {id, routing.Name}} {
+			if r := d.records[k]; r != nil && r.out {
+				rot.avoid, rot.out = append(rot.avoid, id), append(rot.out, k)
+				if k.routing == "" {
+					rot.ejected++
+				}
+				break
+			}
+		}
+	}
+	if len(rot.avoid) == len(members) {
+		rot.avoid = nil
+	}
+	slices.SortFunc(rot.out, func(a, b key) int { return d.records[a].until.Compare(d.records[b].until) })
+	return rot
+}
+
+func (d *Detector) setOut(r *record, out bool) {
+	switch {
+	case out && !r.out:
+		d.out.Add(1)
+	case !out && r.out:
+		d.out.Add(-1)
+	}
+	r.out, r.onTrial, r.streak = out, false, [2]int{}
+	d.invalidate()
+}
+
+func (d *Detector) invalidate() {
+	for _, rot := range d.rotations {
+		rot.routing = nil
+	}
+}

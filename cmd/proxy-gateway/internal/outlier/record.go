@@ -1,0 +1,238 @@
+package outlier
+
+import (
+	"cmp"
+	"maps"
+	"time"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/dodona-project/dodona/sdk/worker"
+	"github.com/dodona-project/dodona/sdk/worker/target"
+)
+
+const (
+	confirmWithin  = 30 * time.Second // for another proxy to reach the target of a failure
+	maxUnconfirmed = 4096             // targets
+	maxSuspects    = 8                // proxies per target
+)
+
+// Kind separates traffic that can fail independently: some proxies accept CONNECT and
+// drop plain requests.
+type Kind int
+
+// The kinds of traffic.
+const (
+	Plain Kind = iota
+	Tunnel
+)
+
+// Cause is what one failure, taken alone, shows.
+type Cause int
+
+// The causes of a failure.
+const (
+	Unknown   Cause = iota // the proxy or the target
+	Proxy                  // the target was not involved
+	Ban                    // one of the routing's ban statuses
+	Unrelated              // the gateway, or a pooled connection that had closed
+)
+
+// Failure is one failed attempt.
+type Failure struct {
+	worker.Outcome
+	Cause   Cause
+	Target  target.Target // as sent to the proxy
+	Version uint32        // of the credential
+}
+
+// Result is all attempts of one request.
+type Result struct {
+	Routing  *worker.Routing
+	Kind     Kind
+	Trial    Trial
+	Failures []Failure
+	ProxyID  string        // of the successful attempt, if any
+	Target   target.Target // of the successful attempt
+}
+
+// suspicion holds the failures for one target that were not retried, such as POSTs.
+type suspicion struct {
+	at       time.Time
+	suspects map[string]suspect
+}
+
+type suspect struct {
+	last  Failure
+	kind  Kind
+	count int
+}
+
+// Record evaluates a finished request. It returns the failures to report, each with a
+// verdict, and whether the successful attempt ended an ejection.
+func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool) {
+	if len(res.Failures) == 0 && !d.tracking.Load() {
+		return nil, false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := d.config.Now()
+	for _, f := range res.Failures {
+		f.Verdict = controlplanev1.Outcome_VERDICT_INCONCLUSIVE
+		confirmed := f.Cause == Proxy || res.ProxyID != "" && res.Target == f.Target
+		switch {
+		case f.Cause == Unrelated, !confirmed && res.followsTarget(&f):
+		case f.key() == res.Trial.key:
+			d.exclude(res.Routing, &f, res.Kind, now)
+		case confirmed:
+			d.strike(res, &f, res.Kind, 1, now)
+		default:
+			d.suspect(f, res.Kind, now)
+		}
+		failures = append(failures, f.Outcome)
+	}
+	if res.ProxyID != "" {
+		d.successes++
+		if r := d.records[key{proxyID: res.ProxyID}]; r != nil {
+			r.streak[res.Kind] = 0
+		}
+		failures = append(failures, d.confirm(res, now)...)
+	}
+	restored = d.endTrial(res, now)
+	d.prune(now)
+	d.tracking.Store(len(d.records)+len(d.unconfirmed) > 0)
+	return failures, restored
+}
+
+func (f *Failure) key() key {
+	if f.Cause == Ban {
+		return key{f.ProxyID, f.Routing}
+	}
+	return key{proxyID: f.ProxyID}
+}
+
+// followsTarget reports whether the request failed in the same way through another proxy.
+func (res *Result) followsTarget(f *Failure) bool {
+	for _, other := range res.Failures {
+		if other.ProxyID != f.ProxyID && other.Cause == f.Cause && other.Target == f.Target {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *Detector) record(f *Failure, now time.Time) *record {
+	r := d.records[f.key()]
+	if r == nil {
+		r = &record{}
+		d.records[f.key()] = r
+	}
+	r.version, r.updated = f.Version, now
+	return r
+}
+
+// strike counts failures against a proxy and sets the verdict.
+func (d *Detector) strike(res *Result, f *Failure, kind Kind, count int, now time.Time) {
+	r := d.record(f, now)
+	if f.Cause == Ban {
+		if !r.out {
+			d.exclude(res.Routing, f, kind, now)
+		}
+		return
+	}
+	f.Verdict = controlplanev1.Outcome_VERDICT_PROXY
+	if r.out {
+		return
+	}
+	if r.streak[kind] == 0 {
+		r.successes = d.successes
+	}
+	r.streak[kind] += count
+	// If nothing succeeds, the gateway's own network may be down.
+	if r.streak[kind] < d.config.Failures || res.ProxyID == "" && d.successes == r.successes {
+		return
+	}
+	rot := d.rotation(res.Routing)
+	if n := rot.ejected + 1; n < rot.members && float64(100*n) <= d.config.MaxPercent*float64(rot.members) {
+		d.exclude(res.Routing, f, kind, now)
+	}
+}
+
+// exclude starts or extends an ejection or ban and sets the verdict.
+func (d *Detector) exclude(routing *worker.Routing, f *Failure, kind Kind, now time.Time) {
+	r := d.record(f, now)
+	r.backoff = min(max(2*r.backoff, d.config.Duration), d.config.MaxDuration)
+	f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_EJECTED, r.backoff
+	if f.Cause == Ban {
+		f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_BANNED, cmp.Or(routing.BanDuration, r.backoff)
+	}
+	r.kind, r.until = kind, now.Add(f.EjectedFor)
+	d.setOut(r, true)
+}
+
+// suspect keeps a failure until another request shows whether its target works.
+func (d *Detector) suspect(f Failure, kind Kind, now time.Time) {
+	s := d.unconfirmed[f.Target]
+	if s == nil || now.Sub(s.at) > confirmWithin {
+		if len(d.unconfirmed) >= maxUnconfirmed {
+			return
+		}
+		s = &suspicion{suspects: map[string]suspect{}}
+		d.unconfirmed[f.Target] = s
+	}
+	s.at = now
+	if len(s.suspects) < maxSuspects {
+		s.suspects[f.ProxyID] = suspect{f, kind, s.suspects[f.ProxyID].count + 1}
+	}
+}
+
+// confirm counts the kept failures for a target that a proxy has just reached, and returns
+// those that exclude a proxy.
+func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcome) {
+	s := d.unconfirmed[res.Target]
+	if s == nil {
+		return nil
+	}
+	delete(d.unconfirmed, res.Target)
+	if _, recovered := s.suspects[res.ProxyID]; recovered || len(s.suspects) == maxSuspects || now.Sub(s.at) > confirmWithin {
+		return nil
+	}
+	for _, one := range s.suspects {
+		if one.last.Routing != res.Routing.Name {
+			continue
+		}
+		if len(s.suspects) > 1 {
+			one.count = 1 // possibly a single outage of the target
+		}
+		if d.strike(res, &one.last, one.kind, one.count, now); one.last.EjectedFor > 0 {
+			excluded = append(excluded, one.last.Outcome)
+		}
+	}
+	return excluded
+}
+
+// endTrial restores a proxy that passed its trial, or reschedules an inconclusive one.
+func (d *Detector) endTrial(res *Result, now time.Time) (restored bool) {
+	r := d.records[res.Trial.key]
+	if r == nil || !r.onTrial {
+		return false
+	}
+	passed := res.ProxyID == res.Trial.ProxyID()
+	r.updated, r.until = now, now.Add(d.config.Duration)
+	d.setOut(r, !passed)
+	if passed {
+		d.rotation(res.Routing).skip = 0
+	}
+	return passed && res.Trial.key.routing == ""
+}
+
+// prune forgets old failures, and with them the backoff of proxies that stayed healthy.
+func (d *Detector) prune(now time.Time) {
+	if now.Sub(d.pruned) < confirmWithin {
+		return
+	}
+	d.pruned = now
+	maps.DeleteFunc(d.unconfirmed, func(_ target.Target, s *suspicion) bool { return now.Sub(s.at) > confirmWithin })
+	maps.DeleteFunc(d.records, func(_ key, r *record) bool {
+		return !r.out && r.streak == [2]int{} && now.Sub(r.updated) > d.config.MaxDuration
+	})
+}

@@ -1,0 +1,65 @@
+# Every host exports the same per-service values, so the rules combine them with max.
+# DodonaHostDown assumes that the scrape job is named dodona.
+groups:
+  - name: dodona
+    rules:
+      - alert: DodonaHostDown
+        expr: up{job="dodona"} == 0 or absent(up{job="dodona"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A Dodona host cannot be scraped.
+      - alert: DodonaStoreUnavailable
+        expr: dona_service_metrics_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Host {{ $labels.instance }} cannot read its store, so it cannot roll back or notify.
+      - alert: DodonaStoreLowOnSpace
+        expr: max by (job) (dona_store_space) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The store is low on space or full. Add disk space or raise Redis maxmemory.
+      - alert: DodonaAlarm
+        expr: max by (job, source) (dona_alarms{source!="rollout"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An alarm from {{ $labels.source }} is active. Run dona store info.
+      - alert: DodonaRolloutRolledBack
+        expr: max by (job, service) (dona_rollout_state{state="rolled_back"})
+        labels: {severity: warning}
+        annotations:
+          summary: The canary of {{ $labels.service }} was rolled back within the last hour.
+      - alert: DodonaRolloutStuck
+        expr: max by (job, service) (dona_rollout_stuck) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The rollout of {{ $labels.service }} cannot roll back or has exceeded its progress deadline.
+      - alert: DodonaRolloutAwaitingApproval
+        expr: max by (job, service) (dona_rollout_state{state="awaiting_approval"})
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: The rollout of {{ $labels.service }} has awaited approval for 30 minutes.
+      - alert: DodonaStableFailing
+        expr: >-
+          max by (job, service) (dona_variant_error_ratio{role="stable"}) > 0.1
+          and max by (job, service) (dona_variant_requests_per_second{role="stable"}) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The stable variant of {{ $labels.service }} fails over 10% of its requests, so a rollback may not help.
+      - alert: DodonaNotificationsDropped
+        expr: sum by (job, receiver) (increase(dona_notifications_total{result="dropped"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Notifications to {{ $labels.receiver }} were dropped.
+      - alert: DodonaServiceMetricsOmitted
+        expr: max by (job) (dona_service_metrics_omitted) > 0
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: Some rollouts have no metrics or alerts. Raise metrics.max_services.

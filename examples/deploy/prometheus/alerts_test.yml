@@ -1,0 +1,52 @@
+# promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+tests:
+  - name: each alert fires once per cause and then resolves
+    interval: 1m
+    input_series: # healthy for 10 minutes, failing for 40, healthy again
+      - {series: 'up{job="dodona", instance="c"}', values: 1x9 0x39 1x70}
+      - {series: 'dona_service_metrics_up{instance="a"}', values: 1x9 0x39 1x70}
+      - {series: 'dona_service_metrics_omitted{instance="a"}', values: 0x9 3x39 0x70}
+      - {series: 'dona_store_space{instance="a"}', values: 0x9 1x19 2x19 0x70}
+      - {series: 'dona_alarms{instance="a", source="plugins"}', values: 0x9 1x39 0x70}
+      - {series: 'dona_alarms{instance="a", source="rollout"}', values: 0x9 1x39 0x70}
+      - {series: 'dona_rollout_state{instance="a", service="web", state="rolled_back"}', values: _x10 1x39 stale}
+      - {series: 'dona_rollout_state{instance="b", service="web", state="rolled_back"}', values: _x10 1x39 stale}
+      - {series: 'dona_rollout_state{instance="a", service="cart", state="awaiting_approval"}', values: _x10 1x39 stale}
+      - {series: 'dona_rollout_state{instance="a", service="quiet", state="promoted"}', values: 1x120}
+      - {series: 'dona_rollout_stuck{instance="a", service="pay"}', values: 0x9 1x39 0x70}
+      - {series: 'dona_variant_error_ratio{service="pay", role="stable"}', values: 0x9 0.5x39 0x70}
+      - {series: 'dona_variant_requests_per_second{service="pay", role="stable"}', values: 20x120}
+      - {series: 'dona_variant_error_ratio{service="quiet", role="stable"}', values: 1x120}
+      - {series: 'dona_variant_requests_per_second{service="quiet", role="stable"}', values: 0.02x120}
+      - {series: 'dona_notifications_total{receiver="ops", result="dropped"}', values: 0x9 1x110}
+      - {series: 'dona_notifications_total{receiver="chat", result="failed"}', values: 0+1x120}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 9m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="DodonaRolloutRolledBack"}', value: 1}
+          - {labels: '{alertname="DodonaNotificationsDropped"}', value: 1}
+      - expr: count without (alertstate, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="DodonaHostDown", instance="c"}', value: 1}
+          - {labels: '{alertname="DodonaStoreUnavailable", instance="a"}', value: 1}
+          - {labels: '{alertname="DodonaStoreLowOnSpace"}', value: 1}
+          - {labels: '{alertname="DodonaAlarm", source="plugins"}', value: 1}
+          - {labels: '{alertname="DodonaRolloutRolledBack", service="web"}', value: 1}
+          - {labels: '{alertname="DodonaRolloutStuck", service="pay"}', value: 1}
+          - {labels: '{alertname="DodonaRolloutAwaitingApproval", service="cart"}', value: 1}
+          - {labels: '{alertname="DodonaStableFailing", service="pay"}', value: 1}
+          - {labels: '{alertname="DodonaNotificationsDropped", receiver="ops"}', value: 1}
+          - {labels: '{alertname="DodonaServiceMetricsOmitted"}', value: 1}
+      - {expr: ALERTS, eval_time: 100m, exp_samples: []}
+  - name: no host is discovered
+    interval: 1m
+    alert_rule_test:
+      - alertname: DodonaHostDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: dodona, severity: critical}
+            exp_annotations: {summary: A Dodona host cannot be scraped.}

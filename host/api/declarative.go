@@ -1,0 +1,82 @@
+package api
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/internal/apply"
+	"github.com/dodona-project/dodona/host/refusal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// declarativeServer serves dona.v1.Declarative.
+type declarativeServer struct {
+	donav1.UnimplementedDeclarativeServer
+	control *ControlPlane
+	applier *apply.Applier
+}
+
+func newDeclarativeServer(c *ControlPlane) donav1.DeclarativeServer {
+	if c == nil { // the guard rejects calls until the store is available
+		return donav1.UnimplementedDeclarativeServer{}
+	}
+	return &declarativeServer{control: c, applier: &apply.Applier{
+		Store: c.Store, Audit: c.Audit, Plane: c.Plane, Rollouts: c.Rollouts, Delivery: c.Delivery,
+		Strategy: c.Strategy, Probe: c.Probe, Redact: c.RedactConfig,
+	}}
+}
+
+func (s *declarativeServer) Apply(ctx context.Context, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
+	return s.applier.Apply(ctx, s.permissions(ctx), req)
+}
+
+func (s *declarativeServer) Diff(ctx context.Context, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
+	return s.applier.Diff(ctx, s.permissions(ctx), req)
+}
+
+func (s *declarativeServer) Export(ctx context.Context, req *donav1.ExportRequest) (*donav1.ExportReply, error) {
+	return s.applier.Export(ctx, req.Service)
+}
+
+func (s *declarativeServer) permissions(ctx context.Context) apply.Caller {
+	c := who(ctx)
+	permissions := apply.Caller{
+		Actor: c.actor, Admin: c.may(admins),
+		CheckService: func(name string) error { return c.authorize(&donav1.GetStatusRequest{Service: name}) },
+	}
+	if c.may(Policy[donav1.Declarative_Apply_FullMethodName].Roles) {
+		permissions.Authorize = func(req proto.Message) error { return s.authorizeStep(ctx, req) }
+	}
+	return permissions
+}
+
+// authorizeStep applies the checks of the RPC that accepts req. Unknown requests are denied.
+func (s *declarativeServer) authorizeStep(ctx context.Context, req proto.Message) error {
+	var method string
+	switch req := req.(type) {
+	case *donav1.Empty: // deletes the rollout template, which restricts nothing
+		return nil
+	case *donav1.SetFlagRequest:
+		method = donav1.ControlPlane_SetFlag_FullMethodName
+	case *donav1.SetServicePolicyRequest:
+		method = donav1.ControlPlane_SetServicePolicy_FullMethodName
+	case *donav1.SetIngressRequest:
+		method = donav1.ControlPlane_SetIngress_FullMethodName
+	case *donav1.SetSharedServiceRequest:
+		method = donav1.ControlPlane_SetSharedService_FullMethodName
+	case *donav1.StartRolloutRequest:
+		method = donav1.ControlPlane_StartRollout_FullMethodName
+		if err := s.control.authorizeQueries(ctx, req); err != nil {
+			return err
+		}
+	}
+	rule := Policy[method]
+	if !who(ctx).may(rule.Roles) {
+		return refusal.New(refusal.Denied, "changing or deleting this setting requires the admin role")
+	}
+	if flag, _ := req.(*donav1.SetFlagRequest); !flag.GetDelete() && proto.Size(req) > rule.MaxBytes {
+		return refusal.New(refusal.Exhausted, "has %d bytes; the limit is %d", proto.Size(req), rule.MaxBytes)
+	}
+	return who(ctx).authorize(req)
+}

@@ -1,0 +1,185 @@
+// Package apply configures services from YAML files. It parses each document, compares
+// it with the store, expresses the difference as the requests of the individual RPCs,
+// and runs those in one transaction per service.
+package apply
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/delivery"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	maxAttempts = 10 // to plan a service that is changing concurrently
+	maxFileName = 1 << 10
+)
+
+// An Applier has no state of its own and is safe for concurrent use.
+type Applier struct {
+	Store           store.Store
+	Audit           *audit.Log
+	Plane           *service.Plane
+	Rollouts        *rollout.Controller
+	Delivery        *delivery.Controller
+	Strategy, Probe service.PluginCheck
+	Redact          func(plugins.ID, *structpb.Struct) *structpb.Struct // optional
+}
+
+// A Caller carries the permissions of a request.
+type Caller struct {
+	Actor string
+	Admin bool
+
+	// CheckService returns Denied for a service that the caller may not read.
+	CheckService func(name string) error
+
+	// Authorize returns Denied if the caller could not send a request to its own RPC. It
+	// is nil for a viewer, who can preview any change but whose files never reach a plugin.
+	Authorize func(proto.Message) error
+}
+
+// run is one call of Apply or Diff.
+type run struct {
+	*Applier
+	caller  Caller
+	request *donav1.ApplyRequest
+	dryRun  bool
+}
+
+// Export returns a service's configuration.
+func (a *Applier) Export(ctx context.Context, name string) (*donav1.ExportReply, error) {
+	if err := refusal.Check("service", limits.Service(name)); err != nil {
+		return nil, err
+	}
+	var s *state
+	if err := a.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		s, err = a.load(tx, name)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	if !s.exists {
+		return nil, refusal.New(refusal.NotFound, "service %s not found", name)
+	}
+	return a.export(s.spec()), nil
+}
+
+// Diff returns the changes that Apply would make.
+func (a *Applier) Diff(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
+	plans, problems, err := (&run{a, caller, req, true}).validate(ctx)
+	reply := &donav1.ApplyReply{Problems: problems}
+	for _, p := range plans {
+		reply.Services = append(reply.Services, p.result)
+	}
+	return reply, err
+}
+
+// Apply validates every service and then commits them one by one.
+func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
+	if caller.Authorize == nil {
+		return nil, refusal.New(refusal.Denied, "applying requires the admin or deployer role")
+	}
+	r := &run{a, caller, req, false}
+	plans, problems, err := r.validate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	reply := &donav1.ApplyReply{Problems: problems}
+	for _, p := range plans {
+		d := p.doc
+		if err = p.execute(ctx, true); errors.Is(err, errStale) {
+			p, err = r.attempt(ctx, d, true)
+		}
+		if err != nil {
+			return nil, withProgress(err, d.service, len(reply.Services))
+		}
+		if reply.Problems = problemsOf([]*document{d}); len(reply.Problems) > 0 {
+			break
+		}
+		reply.Services = append(reply.Services, p.result)
+	}
+	return reply, nil
+}
+
+// withProgress keeps an error such as "not applied" from describing the earlier services.
+func withProgress(err error, name string, applied int) error {
+	var r *refusal.Error
+	if applied == 0 || !errors.As(err, &r) {
+		return err
+	}
+	return &refusal.Error{Kind: r.Kind, Reason: r.Reason, Cause: r.Cause,
+		Text: fmt.Sprintf("the services before %s are applied; %[1]s: %v", name, r)}
+}
+
+// validate returns either a plan for every service, or problems.
+func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.FileProblem, err error) {
+	if err := checkRequest(r.request); err != nil {
+		return nil, nil, err
+	}
+	docs, err := parse(r.request.Files)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, d := range docs {
+		if d.service == "" {
+			continue
+		}
+		var p *plan
+		if err = r.caller.CheckService(d.service); err == nil {
+			p, err = r.attempt(ctx, d, false)
+		}
+		if err := d.report(err, "service"); err != nil {
+			return nil, nil, err
+		}
+		plans = append(plans, p)
+	}
+	if problems = problemsOf(docs); len(problems) > 0 {
+		return nil, problems, nil
+	}
+	for name := range r.request.ExpectedRevisions {
+		if !slices.ContainsFunc(docs, func(d *document) bool { return d.service == name }) {
+			return nil, nil, refusal.Field("expected_revisions", "names %s, which is not in the files", limits.Quote(name))
+		}
+	}
+	return plans, nil, nil
+}
+
+func checkRequest(req *donav1.ApplyRequest) error {
+	if len(req.Files) == 0 {
+		return refusal.Field("files", "is empty")
+	}
+	err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen))
+	for i, f := range req.Files {
+		err = cmp.Or(err, refusal.Check(fmt.Sprintf("files[%d].name", i), limits.Text(f.Name, maxFileName)))
+	}
+	return err
+}
+
+// attempt plans and executes a document, and starts over if the service changes in between.
+func (r *run) attempt(ctx context.Context, d *document, commit bool) (*plan, error) {
+	for range maxAttempts {
+		p, err := r.plan(ctx, d)
+		if err == nil {
+			err = p.execute(ctx, commit)
+		}
+		if !errors.Is(err, errStale) {
+			return p, err
+		}
+	}
+	return nil, refusal.New(refusal.Unavailable, "service %s is being changed concurrently", d.service)
+}

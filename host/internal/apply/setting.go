@@ -1,0 +1,119 @@
+package apply
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// A setting is the unit that is compared, replaced or pruned. Its requests are those of
+// the individual RPCs, so that they get the same authorization, checks and audit entries.
+// The exception is the rollout template, which is unset with an Empty.
+type setting struct {
+	path       string
+	keys       []string // its place in the document
+	form       codec
+	set, unset proto.Message
+}
+
+const holdPath = "policy.hold_new_variants"
+
+// text is canonical: equal settings have equal text, however they were written.
+func (s *setting) text() string {
+	if s == nil {
+		return ""
+	}
+	return render(s.form)
+}
+
+// isDefault reports whether the setting is absent or has the same effect.
+func (s *setting) isDefault() bool { return s == nil || proto.Equal(s.set, s.unset) }
+
+func (s *setting) flag() *donav1.FlagRule {
+	if s == nil {
+		return nil
+	}
+	req, _ := s.set.(*donav1.SetFlagRequest)
+	return req.GetRule()
+}
+
+// settings are indexed by path.
+type settings map[string]*setting
+
+func (all settings) add(form codec, set, unset proto.Message, keys ...string) {
+	path := strings.Join(keys, ".")
+	all[path] = &setting{path, keys, form, set, unset}
+}
+
+func (all settings) paths() []string { return slices.Sorted(maps.Keys(all)) }
+
+func (s *spec) settings() settings {
+	all := s.policySettings()
+	addFlags := func(section string, flags map[string]*flag, bind func(*flag) codec) {
+		for name, f := range flags {
+			all.add(bind(f), &donav1.SetFlagRequest{Rule: &f.FlagRule}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
+		}
+	}
+	addFlags("segments", s.segments, segmentCodec)
+	addFlags("flags", s.flags, flagCodec)
+	for i, r := range s.ingress {
+		if r == nil {
+			continue
+		}
+		path := "ingress." + r.Host + r.PathPrefix
+		all[path] = &setting{path, []string{"ingress", strconv.Itoa(i)}, ingressCodec(r),
+			&donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, AllowedRegions: r.AllowedRegions},
+			&donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, Delete: true}}
+	}
+	if r := s.sharing; r != nil {
+		all.add(sharingCodec(r), &donav1.SetSharedServiceRequest{Service: s.service, Consumers: r.Consumers, AllowedRegions: r.AllowedRegions},
+			&donav1.SetSharedServiceRequest{Service: s.service, Delete: true}, "sharing")
+	}
+	if s.rollout != nil {
+		template := proto.CloneOf(s.rollout)
+		template.Service = s.service
+		all.add(templateCodec(template), template, &donav1.Empty{}, "rollout")
+	}
+	return all
+}
+
+func (s *spec) policySettings() settings {
+	type request = donav1.SetServicePolicyRequest
+	all := settings{}
+	add := func(key string, form codec, set, unset *request) {
+		set.Service, unset.Service = s.service, s.service
+		all.add(form, set, unset, "policy", key)
+	}
+	if s.residency != nil {
+		add("residency", residencyCodec(s.residency), &request{Residency: s.residency}, &request{ClearResidency: true})
+	}
+	if p := s.strategy; p != nil {
+		add("strategy", pluginCodec(p), &request{Strategy: p.name, StrategyConfig: p.config}, &request{Strategy: defaultStrategy})
+	}
+	if p := s.probe; p != nil {
+		add("probe", pluginCodec(p), &request{Probe: p.name, ProbeConfig: p.config}, &request{Probe: noProbe})
+	}
+	if s.hold != nil {
+		add("hold_new_variants", boolean(s.hold), &request{HoldNewVariants: s.hold}, &request{HoldNewVariants: new(false)})
+	}
+	if s.auditPerBatch != nil {
+		add("audit_per_batch", boolean(s.auditPerBatch), &request{AuditPerBatch: s.auditPerBatch}, &request{AuditPerBatch: new(false)})
+	}
+	return all
+}
+
+// needsReset reports whether an update requires the old setting to be removed first:
+// SetFlag rejects a new type, and SetServicePolicy keeps an omitted plugin configuration.
+func needsReset(old, next *setting) bool {
+	if before, ok := old.set.(*donav1.SetServicePolicyRequest); ok {
+		after := next.set.(*donav1.SetServicePolicyRequest)
+		return before.Strategy == after.Strategy && before.Probe == after.Probe &&
+			(before.StrategyConfig != nil || before.ProbeConfig != nil) && after.StrategyConfig == nil && after.ProbeConfig == nil
+	}
+	return old.flag().GetType() != next.flag().GetType()
+}

@@ -1,0 +1,129 @@
+package apply
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+)
+
+// A spec is the configuration of one service, from a file or from the store. Nil means
+// omitted or invalid.
+type spec struct {
+	service, variant, from string
+
+	residency           *donav1.ResidencyPolicy
+	strategy, probe     *plugin
+	hold, auditPerBatch *bool
+	segments, flags     map[string]*flag
+	ingress             []*donav1.Ingress
+	sharing             *donav1.SharedService
+	rollout             *donav1.StartRolloutRequest
+}
+
+type plugin struct {
+	name   string
+	config *structpb.Struct
+}
+
+// Plugin names that reset a setting.
+const (
+	defaultStrategy = "default"
+	noProbe         = "none"
+)
+
+func newSpec() *spec { return &spec{segments: map[string]*flag{}, flags: map[string]*flag{}} }
+
+// Schema returns the JSON Schema of a service document.
+func Schema() ([]byte, error) {
+	s := newSpec().codec().schema()
+	s["$schema"], s["title"] = "http://json-schema.org/draft-07/schema#", "Dodona service"
+	s["patternProperties"] = schema{"^x-": schema{"description": "Holds YAML anchors."}}
+	return json.MarshalIndent(s, "", "  ")
+}
+
+func (s *spec) codec() codec {
+	return object([]field{
+		{"$schema", text(new(string), nil), "Location of this schema, for editors."},
+		{"service", text(&s.service, limits.Service).with(required), "Name of the service."},
+		{"variant", text(&s.variant, limits.Name).with(notNull), "The variant that should serve. Changing it starts a rollout."},
+		{"from", text(&s.from, limits.Name), "The stable variant. Used only while several variants serve without weights."},
+		{"policy", object([]field{
+			{"residency", optional(&s.residency, residencyCodec).with(notNull), "Data residency. Requires the admin role."},
+			{"strategy", optional(&s.strategy, pluginCodec), "Load-balancing plugin, or default."},
+			{"probe", optional(&s.probe, pluginCodec), "Health check plugin, or none."},
+			{"hold_new_variants", optional(&s.hold, boolean), "Give new variants no traffic until a rollout or flag selects them. Default: true if the file has a rollout template."},
+			{"audit_per_batch", optional(&s.auditPerBatch, boolean), "Audit each client report instead of summaries. Requires the admin role."},
+		}), "Service policy."},
+		{"segments", named(s.segments, limits.FlagsPerService, segmentCodec), "Reusable groups of users, by name."},
+		{"flags", named(s.flags, limits.FlagsPerService, flagCodec), "Routing and value flags, by name."},
+		{"ingress", messages(&s.ingress, limits.IngressesPerService, ingressCodec), "Ingress rules. Requires the admin role."},
+		{"sharing", optional(&s.sharing, sharingCodec).with(notNull), "Access control for service discovery. Requires the admin role."},
+		{"rollout", optional(&s.rollout, templateCodec), "Template for the rollouts that a change of variant starts."},
+	})
+}
+
+func regions(p *[]string) codec { return set(p, limits.RegionsPerRule, limits.Name) }
+
+func atLeastOne(v strict.Value) {
+	if len(v.Node().Content) == 0 {
+		v.Refuse("must have at least one item")
+	}
+}
+
+func residencyCodec(r *donav1.ResidencyPolicy) codec {
+	return object([]field{
+		{"allowed_regions", regions(&r.AllowedRegions).then(atLeastOne).with(required), "Only endpoints in these regions receive traffic."},
+		{"rule_id", text(&r.RuleId, limits.ID), "Names the rule in audit entries."},
+	})
+}
+
+func pluginCodec(p *plugin) codec {
+	name := text(&p.name, limits.Name)
+	return object([]field{
+		{"plugin", name.with(required), "Name of the plugin."},
+		{"config", optional(&p.config, configCodec), "The plugin's configuration."},
+	}).orScalar(name, p.config == nil)
+}
+
+func configCodec(config *structpb.Struct) codec {
+	return codec{
+		read: func(v strict.Value) {
+			if config.UnmarshalJSON([]byte(encodeJSON(readJSON(v, 0)))) != nil || proto.Size(config) > limits.PluginConfigLen {
+				v.Refuse("must be a mapping of at most %d bytes", limits.PluginConfigLen)
+			}
+		},
+		write:  func() *yaml.Node { return jsonNode(config.AsMap()) },
+		schema: func() schema { return schema{"type": "object"} },
+	}
+}
+
+func ingressCodec(r *donav1.Ingress) codec {
+	checkHost := func(host string) error { return ingress.CheckHost(strings.ToLower(host)) }
+	return object([]field{
+		{"host", text(&r.Host, checkHost).with(required), "Host name, such as shop.example.com or *.example.com."},
+		{"path_prefix", text(&r.PathPrefix, ingress.CheckPrefix).with(notNull), "Default: /."},
+		{"allowed_regions", regions(&r.AllowedRegions).with(notNull), "Regions that may serve these requests. Default: any."},
+	}).then(func(strict.Value) { r.Host, r.PathPrefix = strings.ToLower(r.Host), cmp.Or(r.PathPrefix, "/") })
+}
+
+func sharingCodec(s *donav1.SharedService) codec {
+	checkConsumer := func(name string) error {
+		if name == "*" {
+			return nil
+		}
+		return limits.Service(name)
+	}
+	return object([]field{
+		{"consumers", set(&s.Consumers, limits.ConsumersPerService, checkConsumer).then(atLeastOne).with(required), "Services that may discover this one, or * for all."},
+		{"allowed_regions", regions(&s.AllowedRegions).with(notNull), "Regions of the consumers. Default: any."},
+	})
+}

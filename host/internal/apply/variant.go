@@ -1,0 +1,148 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+var variantKeys = []string{"variant"}
+
+// traffic describes which variants serve. It does not change as a rollout advances.
+type traffic struct {
+	latest      rollout.Outline
+	weighted    bool
+	serving     []string // empty during a rollout
+	quarantined []string
+}
+
+func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
+	latest, rolloutErr := a.Rollouts.Outline(tx, name)
+	weights, _, weightsErr := a.Plane.Weights(tx, name)
+	quarantine, quarantineErr := a.Plane.Quarantined(tx, name)
+	variants, variantsErr := a.Plane.Variants(tx, name)
+	t := traffic{latest: latest, weighted: len(weights.GetWeights()) > 0}
+	for _, q := range quarantine.GetVariants() {
+		t.quarantined = append(t.quarantined, q.Variant)
+	}
+	for _, w := range weights.GetWeights() {
+		if w.Weight+w.BasisPoints > 0 && !latest.Active {
+			t.serving = append(t.serving, w.Variant)
+		}
+	}
+	if !t.weighted {
+		t.serving = slices.DeleteFunc(variants, func(v string) bool { return slices.Contains(t.quarantined, v) })
+	}
+	return t, cmp.Or(rolloutErr, weightsErr, quarantineErr, variantsErr)
+}
+
+func (t traffic) equal(o traffic) bool {
+	return t.latest == o.latest && t.weighted == o.weighted && slices.Equal(t.serving, o.serving) && slices.Equal(t.quarantined, o.quarantined)
+}
+
+// desired returns the variant that has or is getting all traffic, if there is one.
+func (t traffic) desired() string {
+	switch {
+	case t.latest.Active && t.latest.Withdrawn == 0:
+		return t.latest.Canary
+	case t.latest.Active:
+		return t.latest.Stable
+	case len(t.serving) == 1:
+		return t.serving[0]
+	}
+	return ""
+}
+
+// chooseStable returns the variant to roll out from, or "" if no rollout is to start.
+func (p *plan) chooseStable() string {
+	t, want, name := p.base.traffic, p.doc.variant, p.doc.service
+	switch latest := t.latest; {
+	case want == "":
+	case slices.Contains(t.quarantined, want), want == latest.Canary && latest.Active && latest.Withdrawn == rollout.RolledBack:
+		p.result.Blocked = "rolled_back"
+		p.warn("variant %s was rolled back and is not restarted; deploy a new variant, or run dona rollout lift %s %[1]s and apply with --retry", want, name)
+	case want == t.desired():
+		if latest.Active && want == latest.Canary {
+			p.result.RolloutId = latest.ID
+		}
+	case want == latest.Canary && latest.Withdrawn != 0 && (latest.Active || !p.request.Retry):
+		if p.result.Blocked = "aborted"; latest.Withdrawn == rollout.RolledBack {
+			p.result.Blocked = "rolled_back"
+		}
+		p.warn("the rollout of %s ended %s and is not restarted without --retry", want, latest.Withdrawn)
+	case latest.Active && want == latest.Stable:
+		p.result.Blocked = "rollout_active"
+		p.warn("the rollout of %s continues; to return to %s, run dona rollout abort %s", latest.Canary, want, name)
+	case latest.Active && latest.Withdrawn == 0 && !p.request.Supersede:
+		p.doc.reportf(variantKeys, "the rollout of %s is in progress; wait for it, abort it or use --supersede", latest.Canary)
+	case latest.Reinstated:
+		return latest.Canary
+	case latest.Active:
+		return latest.Stable
+	case len(t.serving) == 0:
+		p.warn("no endpoint is registered yet, so the first variant that registers serves without a rollout")
+	case len(t.serving) == 1:
+		return t.serving[0]
+	case t.weighted:
+		p.doc.reportf(variantKeys, "traffic is split between %s; remove this key, or run dona rollout weights %s STABLE=100", summarize(t.serving), name)
+	case p.doc.from == "" || p.doc.from == want: // a wrong guess would send all traffic to an untested variant
+		p.doc.reportf(variantKeys, "%s serve without weights, so the stable variant is unknown; add from: STABLE, or run dona rollout weights %s STABLE=100", summarize(t.serving), name)
+	default:
+		return p.doc.from
+	}
+	return ""
+}
+
+// template returns the settings of a new rollout. Only an admin can use the literal
+// secrets of a stored template without supplying them.
+func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
+	switch {
+	case p.change("rollout") != nil:
+		return p.doc.rollout
+	case p.caller.Admin:
+		return stored.rollout
+	}
+	return cmp.Or(p.doc.rollout, p.redacted(stored).rollout)
+}
+
+func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
+	stable, latest := p.chooseStable(), p.base.traffic.latest
+	if stable == "" {
+		if latest.Active && p.change("rollout") != nil {
+			p.warn("the rollout of %s keeps its settings; the template applies to the next one", latest.Canary)
+		}
+		return nil
+	}
+	req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))
+	req.Service, req.CanaryVariant, req.StableVariant, req.Supersede = p.doc.service, p.doc.variant, stable, p.request.Supersede
+	if p.start, err = p.prepare(ctx, req); err != nil {
+		return p.doc.report(err, "rollout")
+	}
+	first := req.Schedule[0].BasisPoints
+	c := &donav1.SettingChange{Path: "variant", Action: "start", Before: stable + "\n", After: req.CanaryVariant + "\n", MovedBasisPoints: first}
+	c.Impact = []string{fmt.Sprintf("starts a rollout; step 1 of %d moves %s of users to %s", len(req.Schedule), formatShare(first), req.CanaryVariant)}
+	if latest.Active {
+		c.Impact = append(c.Impact, "replaces the rollout of "+latest.Canary)
+	}
+	p.result.Changes = append(p.result.Changes, c)
+	return nil
+}
+
+func (p *plan) prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*rollout.Prepared, error) {
+	if p.caller.Authorize != nil {
+		if err := p.caller.Authorize(req); err != nil {
+			return nil, err
+		}
+	}
+	if p.dryRun {
+		req.Analysis = nil // a diff sends no preflight queries
+	}
+	return p.Rollouts.Prepare(ctx, req)
+}

@@ -1,0 +1,75 @@
+//go:build compat
+
+package compat
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Each of these flags would send traffic to the canary if a client ignored its new fields.
+func TestReleasedProgramsNeverBroadenExtendedFlags(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "redis://"+redistest.Start(t, redistest.Safe...).Addr)
+	d.cli = current
+	d.startHost(current)
+	d.enroll("--service checkout", "checkout")
+	releasedSDK, currentSDK := d.startApp(released, "old-cache", stable, canary), d.startApp(current, "new-cache")
+	d.dona("rollout weights checkout v1=100")
+	d.dona("segment set checkout pro --match", "plan = pro")
+	d.dona("flag set checkout and --match", "country in CH and plan in pro -> v2")
+	d.dona("flag set checkout gated --percent 50 --variant v2 --require segment(pro) --match", "country in CH -> v2")
+	d.dona("flag set checkout label --type string --default v1 --value v2 --percent 100")
+	d.dona("flag set checkout split --percent 100 --variant v2 --match", "country exists and 100% -> v1", "--match", "not country in CH -> split v1=3,v2=1")
+	check := func() {
+		t.Helper()
+		if old, now := releasedSDK.awaitSplit(0), currentSDK.awaitSplit(25); old.Swiss != stable || now.Swiss != stable {
+			t.Errorf("a Swiss request goes to %s with the released SDK and to %s with the current one", old.Swiss, now.Swiss)
+		}
+	}
+	check()
+
+	// The released CLI edits a flag without losing the fields that it does not know.
+	want := d.status().GetConfig().GetFlags()
+	want[1].RolloutPercent = 100
+	unchanged := func() {
+		t.Helper()
+		got := d.status().GetConfig().GetFlags()
+		if !slices.EqualFunc(got, want, func(a, b *donav1.FlagRule) bool { a.Version = b.Version; return proto.Equal(a, b) }) {
+			t.Errorf("flags:\n%v\nwant:\n%v", got, want)
+		}
+		check()
+	}
+	d.cli = released
+	d.dona("flag set checkout gated --percent 100")
+	for _, flag := range []string{"label", "split"} {
+		d.dona("flag set checkout --disabled", flag)
+		d.dona("flag set checkout --disabled=false", flag)
+	}
+	d.cli = current
+	unchanged()
+
+	// A released host on the same store serves the flags whole and cannot rewrite them.
+	d.stopHost()
+	d.startHost(released)
+	for _, cli := range []version{released, current} {
+		if _, err := d.run(cli.program("dona"), "--timeout=1m", "flag", "set", "checkout", "gated", "--percent=99"); err == nil || !strings.Contains(err.Error(), "hash_version") {
+			t.Errorf("%s, editing through the released host: %v", cli, err)
+		}
+	}
+	currentSDK = d.startApp(current, "empty-cache")
+	unchanged()
+
+	// Without extended rules, the flag applies to the released SDK again.
+	d.stopHost()
+	d.startHost(current)
+	d.cli = released
+	d.dona("flag set checkout split --no-match")
+	releasedSDK.awaitSplit(100)
+}

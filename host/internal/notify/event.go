@@ -1,0 +1,85 @@
+package notify
+
+import (
+	"fmt"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dodona-project/dodona/host/rollout"
+)
+
+const (
+	typeRollback = "rollout.rollback"
+	typeAbort    = "rollout.abort"
+	typeHold     = "rollout.hold"
+	typeApproval = "rollout.approval"
+	typePromote  = "rollout.promote"
+	typeRaised   = "alarm.raised"
+	typeResolved = "alarm.resolved"
+)
+
+var eventTypes = []string{typeRollback, typeAbort, typeHold, typeApproval, typePromote, typeRaised, typeResolved}
+
+// maxReason is in characters. Even fully escaped, a reason fits the 3,000 of a Slack section.
+const maxReason = 590
+
+// event is the body of a JSON webhook.
+type event struct {
+	ID        string       `json:"id"`
+	Type      string       `json:"type"`
+	Timestamp time.Time    `json:"timestamp"`
+	Service   string       `json:"service,omitempty"`
+	Summary   string       `json:"summary"`
+	Reason    string       `json:"reason"`
+	Actor     string       `json:"actor"`
+	URL       string       `json:"url,omitempty"`
+	Source    string       `json:"source,omitempty"` // of an alarm
+	AlarmID   string       `json:"alarm_id,omitempty"`
+	Rollout   *rolloutInfo `json:"rollout,omitempty"`
+}
+
+type rolloutInfo struct {
+	ID      string  `json:"id"`
+	Canary  string  `json:"canary"`
+	Stable  string  `json:"stable"`
+	Step    uint32  `json:"step"` // from 1
+	Steps   int     `json:"steps"`
+	Percent float64 `json:"percent"`
+}
+
+// rolloutEvent returns nil for a transition that is not announced.
+func rolloutEvent(t rollout.Transition) *event {
+	r, spec := t.Record, t.Record.GetSpec()
+	e := &event{
+		Service: spec.GetService(), Reason: r.Reason, Actor: t.Actor,
+		Rollout: &rolloutInfo{ID: r.Id, Canary: spec.GetCanaryVariant(), Stable: spec.GetStableVariant(), Step: r.StepIndex + 1, Steps: t.Steps, Percent: t.Percent},
+	}
+	canary, at := e.Rollout.Canary, fmt.Sprintf(" at %g%% (step %d of %d)", t.Percent, e.Rollout.Step, t.Steps)
+	switch {
+	case t.Event == rollout.Rollback:
+		e.Type, e.Summary = typeRollback, canary+" was rolled back to "+e.Rollout.Stable+at
+	case t.Event == rollout.WasAborted:
+		e.Type, e.Summary = typeAbort, "the rollout of "+canary+" was aborted"+at
+	case t.Event == rollout.Held && t.Alarm != "":
+		e.Type, e.Summary = typeHold, t.Alarm
+	case t.Event == rollout.Held:
+		e.Type, e.Summary = typeHold, canary+" is holding"+at
+	case t.Event == rollout.WasPaused && r.AwaitingApproval:
+		e.Type, e.Summary = typeApproval, canary+" needs approval"+at
+		e.Reason = "the step passed its checks; to continue, run: dona rollout approve " + e.Service
+	case t.Event == rollout.Promote:
+		e.Type, e.Summary = typePromote, canary+" was promoted"
+	default:
+		return nil
+	}
+	e.ID, e.Summary = fmt.Sprintf("%s-%d-%s", r.Id, r.Transitions, t.Event), e.Service+": "+e.Summary
+	return e
+}
+
+// clip also replaces invalid UTF-8.
+func clip(text string) string {
+	if utf8.RuneCountInString(text) > maxReason {
+		return string([]rune(text)[:maxReason-1]) + "…"
+	}
+	return string([]rune(text))
+}

@@ -1,0 +1,110 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"github.com/dodona-project/dodona/host/config"
+)
+
+const (
+	sendTimeout   = 10 * time.Second
+	maxRetryAfter = 10 * time.Minute
+)
+
+// statusError is a response other than 2xx.
+type statusError struct {
+	code       int
+	retryAfter time.Duration
+}
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("HTTP %d %s", e.code, http.StatusText(e.code))
+}
+
+func (e statusError) rejectsEvent() bool {
+	return e.code == http.StatusBadRequest || e.code == http.StatusRequestEntityTooLarge || e.code == http.StatusUnprocessableEntity
+}
+
+// post makes one attempt. Its error contains no part of the URL, the key or the response body.
+func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
+	address, err := r.address()
+	if err == nil && r.slack {
+		body, err = slackMessage(e)
+	}
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(body))
+	if err != nil {
+		return withoutURL(err)
+	}
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("User-Agent", "dodona")
+	req.Header.Set(standardwebhooks.HeaderWebhookID, e.ID)
+	if r.key != (config.Secret{}) {
+		if err := r.sign(req.Header, e.ID, body); err != nil {
+			return err
+		}
+	}
+	resp, err := r.client.Do(req)
+	if err != nil {
+		return withoutURL(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10) // lets the connection be reused
+	if resp.StatusCode/100 != 2 {
+		return statusError{resp.StatusCode, min(retryAfter(resp.Header.Get("Retry-After")), maxRetryAfter)}
+	}
+	return nil
+}
+
+func (r *receiver) sign(header http.Header, id string, body []byte) error {
+	signer, err := r.signer()
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	signature, err := signer.Sign(id, now, body)
+	header.Set(standardwebhooks.HeaderWebhookTimestamp, strconv.FormatInt(now.Unix(), 10))
+	header.Set(standardwebhooks.HeaderWebhookSignature, signature)
+	return err
+}
+
+func retryAfter(value string) time.Duration {
+	if at, err := http.ParseTime(value); err == nil {
+		return time.Until(at)
+	}
+	seconds, _ := strconv.ParseUint(value, 10, 16) // 0 if malformed, the maximum if too large
+	return time.Duration(seconds) * time.Second
+}
+
+// withoutURL reduces a transport error to its cause. Even the host name can be a secret.
+func withoutURL(err error) error {
+	var errno syscall.Errno
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		return errors.New("the host name cannot be resolved")
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return errors.New("the TLS certificate is expired, for another name or not trusted; check ca_file")
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return http.ErrSchemeMismatch
+	case errors.As(err, &errno):
+		return errno
+	case os.IsTimeout(err):
+		return fmt.Errorf("no response within %s", sendTimeout)
+	}
+	return errors.New("the connection ended without a valid HTTP response")
+}

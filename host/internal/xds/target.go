@@ -1,0 +1,122 @@
+package xds
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/snapshot"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// target is one service on one stream. The stream's lock guards it.
+type target struct {
+	service string
+	client  string // its name in the snapshot feed
+	stop    context.CancelFunc
+	watches []*watch
+	config  *config // nil until a snapshot or a denial arrives
+	version uint64  // of config, or the version that the client reconnected with
+
+	routed    *config   // the source of the routes that the client has
+	warmUntil time.Time // while new routes are held back
+}
+
+func (t *target) deny() { t.config, t.routed = denyAll(t.service), nil }
+
+// target finds or starts a target. held is the snapshot version that the client already
+// has, so that a host that is behind catches up before it responds.
+func (st *stream) target(name string, held uint64) (*target, error) {
+	at := slices.IndexFunc(st.targets, func(t *target) bool { return t.service == name })
+	switch {
+	case at >= 0 && held <= st.targets[at].version:
+		return st.targets[at], nil
+	case at >= 0: // each resource type reports the version of its own last change
+		st.targets[at].stop()
+	case len(st.targets) == maxTargets:
+		return nil, refusal.New(refusal.Exhausted, "one xDS stream can watch at most %d services", maxTargets)
+	default:
+		at, st.targets = len(st.targets), append(st.targets, &target{service: name})
+	}
+	t := st.targets[at]
+	ctx, stop := context.WithCancel(st.ctx)
+	client := fmt.Sprint("xds ", st.server.subscriptions.Add(1))
+	t.client, t.stop, t.config, t.version = client, stop, nil, held
+	if limits.Service(name) != nil { // an error would also end the stream's other targets
+		t.config = translate(&donav1.ConfigSnapshot{Service: name})
+		return t, nil
+	}
+	go st.run(func() error {
+		err := st.Authorize(ctx, name,
+			func(ctx context.Context) error {
+				return st.follow(ctx, t, snapshot.Watcher{Client: client, LastVersion: held})
+			},
+			func() { st.update(ctx, func() error { t.deny(); return nil }) })
+		if ctx.Err() == nil {
+			st.fail(err)
+		}
+		return nil
+	})
+	return t, nil
+}
+
+func (st *stream) unwatch(w *watch) {
+	t := w.target
+	if t.watches = slices.DeleteFunc(t.watches, func(other *watch) bool { return other == w }); len(t.watches) == 0 {
+		t.stop()
+		st.targets = slices.DeleteFunc(st.targets, func(other *target) bool { return other == t })
+	}
+}
+
+// follow pushes the service's snapshots until ctx ends.
+func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watcher) error {
+	sub, err := st.Feeds.Subscribe(t.service, watcher)
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	caller := Caller{t.service, st.Actor}
+	shared, first := st.server.join(caller)
+	defer st.server.leave(caller)
+	for {
+		if _, err := sub.Next(ctx); err != nil {
+			return err
+		}
+		c := shared.config(sub.Newest().Carry.(*service.Snapshot).Config)
+		if first && c.version != 0 {
+			first = false
+			st.Record(ctx, caller)
+		}
+		st.update(ctx, func() error {
+			t.config, t.version = c, c.version
+			return nil
+		})
+	}
+}
+
+// versionInfo lists SERVICE@VERSION for each target. Clients return it when they reconnect.
+func (st *stream) versionInfo() string {
+	var text []byte
+	for _, t := range st.targets {
+		text = append(append(append(text, ' '), t.service...), '@')
+		text = strconv.AppendUint(text, t.version, 10)
+	}
+	return strings.TrimPrefix(string(text), " ")
+}
+
+// versionOf returns 0 if the service is not listed.
+func versionOf(versionInfo, service string) uint64 {
+	for item := range strings.FieldsSeq(versionInfo) {
+		if number, found := strings.CutPrefix(item, service+"@"); found {
+			version, _ := strconv.ParseUint(number, 10, 64)
+			return version
+		}
+	}
+	return 0
+}

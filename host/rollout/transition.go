@@ -1,0 +1,28 @@
+package rollout
+
+import (
+	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// A Transition describes a change of a rollout's state.
+type Transition struct {
+	Event   Event
+	Actor   string
+	Record  *statev1.Rollout // after the change; read-only
+	Steps   int
+	Percent float64 // the canary's share before the change
+	Alarm   string  // set if a rollback or abort is deferred
+}
+
+// announce reports a transition inside the transaction that writes it.
+func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision, next *statev1.Rollout, actor string) error {
+	if err := tx.IndexPut(recentIndex, service, uint64(toMS(s.now))); err != nil || c.o.Changed == nil {
+		return err
+	}
+	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.share()) / perPercent}
+	if d.Next.deferred != 0 {
+		t.Alarm = d.Next.alarm()
+	}
+	return c.o.Changed(tx, t)
+}

@@ -1,0 +1,174 @@
+package decide
+
+import (
+	"slices"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/bucket"
+	"github.com/dodona-project/dodona/sdk/dona/match"
+)
+
+// extended is the compiled form of a value flag, a segment, or a routing flag with
+// conditions. Basic routing flags use the tables in flags.go instead.
+type extended struct {
+	prerequisites []condition
+	rules         []clause
+	outcomes      []outcome
+	rollout       int32 // index in outcomes
+	fallback      int32 // index in outcomes; -1 = no default
+}
+
+// outcome is a variant that a flag can select.
+type outcome struct {
+	name    string
+	variant int32  // routing flags: index in Program.variants, or -1
+	value   *Value // value flags
+}
+
+// clause is a targeting rule.
+type clause struct {
+	conditions []condition
+	shares     []portion // one unless it is a split; none in a segment
+	bucketing  bucketing
+}
+
+type portion struct {
+	end     uint32 // first position after it
+	outcome int32
+}
+
+type subject uint8
+
+const (
+	subjectAttribute subject = iota
+	subjectUnit
+	subjectNow
+	subjectCohort
+	subjectSegment
+	subjectFlag
+)
+
+type condition struct {
+	subject   subject
+	negate    bool
+	name      string // of the attribute, or the key of target
+	matcher   *match.Matcher
+	target    *flag
+	limit     uint32 // first position outside the cohort
+	bucketing bucketing
+	source    *donav1.Condition
+}
+
+// evaluation is the state of one request. It stays on the stack, as the request must.
+type evaluation struct {
+	req        *Request
+	unit       bucket.Unit
+	typeErrors uint16
+}
+
+// selectOutcome applies the prerequisites, the rules and the percentage of an enabled flag.
+func (p *Program) selectOutcome(f *flag, e *evaluation) hit {
+	x := f.extended
+	if len(x.prerequisites) > 0 && p.testAll(x.prerequisites, e) != match.Matched {
+		return hit{}
+	}
+	for i := range x.rules {
+		r := &x.rules[i]
+		if p.testAll(r.conditions, e) != match.Matched {
+			continue
+		}
+		if len(r.shares) == 1 {
+			return x.hit(KindFlagTargeting, i, r.shares[0].outcome)
+		}
+		position, ok := r.bucketing.position(e)
+		for _, s := range r.shares {
+			if ok && position < s.end {
+				return x.hit(KindFlagRollout, i, s.outcome)
+			}
+		}
+	}
+	if f.limit >= bucket.Buckets || f.limit > 0 && e.req.Unit != "" && e.unit.Bucket(f.key) < f.limit {
+		return x.hit(KindFlagRollout, -1, x.rollout)
+	}
+	return hit{}
+}
+
+func (x *extended) hit(kind Kind, rule int, outcome int32) hit {
+	return hit{kind: kind, variant: x.outcomes[outcome].variant, rule: int32(rule), outcome: outcome}
+}
+
+// testAll is a three-valued AND, so that negating a segment cannot turn a type error into
+// a match and the order of conditions does not matter.
+func (p *Program) testAll(conditions []condition, e *evaluation) match.Verdict {
+	all := match.Matched
+	for i := range conditions {
+		switch p.test(&conditions[i], e) {
+		case match.Missed:
+			return match.Missed
+		case match.WrongType:
+			all = match.WrongType
+		}
+	}
+	return all
+}
+
+func (p *Program) test(c *condition, e *evaluation) (v match.Verdict) {
+	switch c.subject {
+	case subjectAttribute, subjectNow:
+		if a := find(e.req.Attributes, c.name); a != nil {
+			if v = a.test(c.matcher); v == match.WrongType {
+				countUp(&e.typeErrors)
+			}
+		} else if c.subject == subjectNow {
+			v = c.matcher.Time(time.Now())
+		}
+	case subjectUnit:
+		if e.req.Unit != "" {
+			v = c.matcher.Literal(e.req.Unit)
+		}
+	case subjectCohort:
+		v = verdictOf(c.bucketing.includes(e, c.limit))
+	case subjectSegment:
+		v = p.testSegment(c.target.extended, e)
+	case subjectFlag:
+		v = verdictOf(slices.Contains(c.source.Values, p.served(c.target, e)))
+	}
+	if c.negate && v != match.WrongType {
+		return verdictOf(v == match.Missed)
+	}
+	return v
+}
+
+func (p *Program) testSegment(segment *extended, e *evaluation) (v match.Verdict) {
+	for i := range segment.rules {
+		switch p.testAll(segment.rules[i].conditions, e) {
+		case match.Matched:
+			return match.Matched
+		case match.WrongType:
+			v = match.WrongType
+		}
+	}
+	return v
+}
+
+// served returns the variant that EvaluateFlag would, so that disabling a flag or
+// quarantining its variant also switches off the flags that require it.
+func (p *Program) served(f *flag, e *evaluation) string {
+	var res FlagResult
+	if f.routes() {
+		if h := p.selectVariant(f, e); h.kind != KindNone && p.servingPool(h, e.req) != nil {
+			return p.variants[h.variant].name
+		}
+		return ""
+	}
+	p.evaluateValue(f, e, &res)
+	return res.Variant
+}
+
+func verdictOf(matched bool) match.Verdict {
+	if matched {
+		return match.Matched
+	}
+	return match.Missed
+}

@@ -1,0 +1,42 @@
+package match
+
+import (
+	"cmp"
+	"fmt"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Compiler prepares the conditions of one flag, which share the limit of MaxPatterns.
+// The zero value is ready.
+type Compiler struct{ steps int }
+
+// Condition prepares the operator and values of a condition on an attribute. It does not
+// apply negation.
+func (c *Compiler) Condition(condition *donav1.Condition) (*Matcher, *Error) {
+	op, values := cmp.Or(condition.GetOperator(), donav1.Condition_OPERATOR_IN), condition.GetValues()
+	if _, known := donav1.Condition_Operator_name[int32(op)]; !known {
+		return nil, &Error{"operator", fmt.Sprintf("is %d, which is unknown", op)}
+	}
+	m := &Matcher{operator: op, fold: condition.GetIgnoreCase()}
+	if m.fold && op > donav1.Condition_OPERATOR_CONTAINS && op != donav1.Condition_OPERATOR_MATCHES {
+		return nil, &Error{"ignore_case", "applies only to string operators, not to " + name(op)}
+	}
+	left := MaxPatterns - c.steps
+	if err := m.addAll(values, &left); err != nil {
+		return nil, err
+	}
+	c.steps = MaxPatterns - left
+	if membership(op) {
+		m.addStrings(values)
+		m.addScalars(values)
+	}
+	return m, nil
+}
+
+func verdict(matched bool) Verdict {
+	if matched {
+		return Matched
+	}
+	return Missed
+}

@@ -1,0 +1,150 @@
+import { useEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
+import { clock, day, none } from "../format";
+import { useStore } from "../store";
+import { theme } from "../theme";
+import { Card, Empty } from "./layout";
+
+type Values = (number | null)[];
+type Props = {
+  title: string;
+  /** Unix seconds. */
+  times: number[];
+  stable: Values;
+  canary: Values;
+  names: [stable?: string, canary?: string];
+  format: (value: number) => string;
+  limit?: number;
+};
+
+const height = 170;
+const palettes = {
+  light: { stable: "#3b74e0", canary: "#d97706", limit: "#c4262e", grid: "#e9ecf0", text: "#5b6573" },
+  dark: { stable: "#6ea0ff", canary: "#fbbf24", limit: "#ff8a8f", grid: "#252c36", text: "#9ba6b4" },
+};
+
+function timeLabel(seconds: number, step: number) {
+  if (step >= 86400) return day(seconds * 1000);
+  return clock(seconds * 1000).slice(0, step < 60 ? 8 : 5);
+}
+
+/** Returns the indexes of values without a neighbor, which a line would not show. */
+function isolated(plot: uPlot, series: number) {
+  const values = plot.data[series] as Values;
+  return values.flatMap((value, i) => (value !== null && (values[i - 1] ?? values[i + 1] ?? null) === null ? [i] : []));
+}
+
+function options(
+  dark: boolean,
+  format: Props["format"],
+  onHover: (index?: number) => void,
+): Omit<uPlot.Options, "width"> {
+  const colors = dark ? palettes.dark : palettes.light;
+  const axis = { stroke: colors.text, font: "11px Inter, sans-serif", ticks: { show: false } };
+  const line = (stroke: string) => ({
+    stroke,
+    fill: `${stroke}14`,
+    width: 2,
+    points: { show: false, filter: isolated, fill: stroke },
+  });
+  return {
+    height,
+    padding: [8, 24, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, sync: { key: "rollout" } },
+    scales: {
+      x: { range: (_, min, max) => [min, Math.max(max, min + 5)] },
+      y: { range: (_, _min, max) => [0, max * 1.15 || 1] },
+    },
+    axes: [
+      {
+        ...axis,
+        size: 28,
+        space: 75,
+        grid: { show: false },
+        values: (_, ticks, _axis, _space, step) => ticks.map((tick) => timeLabel(tick, step)),
+      },
+      { ...axis, size: 58, grid: { stroke: colors.grid, width: 1 }, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [
+      {},
+      line(colors.stable),
+      line(colors.canary),
+      { stroke: colors.limit, dash: [4, 4], points: { show: false } },
+    ],
+    hooks: { setCursor: [(plot) => onHover(plot.cursor.idx ?? undefined)] },
+  };
+}
+
+function Plot({ title, times, stable, canary, format, limit, onHover }: Props & { onHover: (index?: number) => void }) {
+  const element = useRef<HTMLDivElement>(null);
+  const [plot, setPlot] = useState<uPlot | null>(null);
+  const dark = useStore(theme) === "dark";
+  useEffect(() => {
+    const parent = element.current;
+    if (!parent) return;
+    const created = new uPlot(
+      { ...options(dark, format, onHover), width: parent.clientWidth },
+      [[], [], [], []],
+      parent,
+    );
+    const observer = new ResizeObserver(() => created.setSize({ width: parent.clientWidth, height }));
+    observer.observe(parent);
+    setPlot(created);
+    return () => {
+      observer.disconnect();
+      created.destroy();
+    };
+  }, [dark, format, onHover]);
+  useEffect(
+    () => plot?.setData([times, stable, canary, times.map(() => limit ?? null)]),
+    [plot, times, stable, canary, limit],
+  );
+  const peak = (values: Values) => format(Math.max(...values.map(Number)));
+  return (
+    <div
+      ref={element}
+      class="plot"
+      role="img"
+      aria-label={`${title} since ${clock(Number(times[0]) * 1000)}. Peak: stable ${peak(stable)}, canary ${peak(canary)}.`}
+    />
+  );
+}
+
+/** Plots canary beside stable. The legend shows the hovered values, or the last measured. */
+export function Chart(props: Props) {
+  const { title, times, stable, canary, names, format, limit } = props;
+  const [hover, setHover] = useState<number | undefined>(undefined);
+  const reading = (values: Values) => {
+    const value = hover === undefined ? values.findLast((v) => v !== null) : values[hover];
+    return typeof value === "number" ? format(value) : none;
+  };
+  if ([...stable, ...canary].every((value) => value === null)) {
+    return (
+      <Card title={title}>
+        <Empty title="No data">Clients have reported no measurements.</Empty>
+      </Card>
+    );
+  }
+  return (
+    <Card title={title} actions={hover !== undefined && <span class="note">{clock(Number(times[hover]) * 1000)}</span>}>
+      <div class="legend">
+        <span>
+          <i class="stable" />
+          {names[0]} <b>{reading(stable)}</b>
+        </span>
+        <span>
+          <i class="canary" />
+          {names[1]} <b>{reading(canary)}</b>
+        </span>
+        {limit !== undefined && (
+          <span>
+            <i class="limit" />
+            Limit <b>{format(limit)}</b>
+          </span>
+        )}
+      </div>
+      <Plot {...props} onHover={setHover} />
+    </Card>
+  );
+}

@@ -1,0 +1,151 @@
+import { useState } from "preact/hooks";
+import type { ListAuditEntriesRequest } from "../api.gen";
+import { downloadAttestation } from "../attestation";
+import { confirmAction } from "../components/dialog";
+import { Search, Select } from "../components/inputs";
+import { Card, Empty, Loaded, Page } from "../components/layout";
+import { Pager, pageSize } from "../components/table";
+import { Timeline } from "../components/timeline";
+import { count, num } from "../format";
+import { usePagedQuery, useQuery } from "../query";
+import { useParam } from "../router";
+import { usePermissions } from "../session";
+
+const clusterLogs = new Map([
+  ["@host", "Hosts and access"],
+  ["@pool", "Proxy pool"],
+]);
+
+function kindOptions(log: string) {
+  if (log === "@pool")
+    return [
+      ["pool.config,pool.routing,pool.upstream", "Configuration"],
+      ["pool.import,pool.proxy,pool.drain", "Proxies"],
+      ["pool.extract", "Extractions"],
+    ];
+  if (log === "@host")
+    return [
+      ["plugin.", "Plugins"],
+      ["apitoken.,token.,svid.,ca.", "Credentials"],
+      ["store.,audit.,attestation.", "Store and audit"],
+    ];
+  return [
+    ["rollout.,weights.,quarantine.", "Rollouts"],
+    ["flag.set,flag.delete", "Flag changes"],
+    ["policy.,ingress.,shared.,service.", "Configuration"],
+    ["artifact.,release.,deployment.", "Deployments"],
+    ["endpoint.", "Endpoints"],
+    ["call.,flag.exposure,xds.,stats.", "Traffic"],
+  ];
+}
+
+function confirmDownload({ service, from_unix_ms: from, to_unix_ms: to }: ListAuditEntriesRequest) {
+  const seconds = (ms?: string) => ms && String(Math.floor(num(ms) / 1000));
+  confirmAction({
+    title: `Download the attestation of ${service}?`,
+    verb: "Download",
+    effect: (
+      <>
+        The signed report covers every event in {from || to ? "the selected time range" : "this log"}. Unzip it and
+        verify it with <code>dona attest verify DIR --key KEY</code>
+      </>
+    ),
+    async run() {
+      const omitted = await downloadAttestation({ service, from_unix: seconds(from), to_unix: seconds(to) });
+      if (omitted) throw new Error(`The downloaded report is incomplete: ${omitted}`);
+      return "Attestation downloaded";
+    },
+  });
+}
+
+function Log({ service }: { service: string }) {
+  const [kinds, setKinds] = useParam("kinds");
+  const [query, setQuery] = useParam("q");
+  const [from, setFrom] = useParam("from");
+  const [to, setTo] = useParam("to");
+  const instant = (local: string, offset: number) =>
+    Date.parse(local) > 0 ? String(Date.parse(local) + offset) : undefined;
+  const request = {
+    service,
+    query,
+    kinds: kinds.split(",").filter(Boolean),
+    from_unix_ms: instant(from, 0),
+    to_unix_ms: instant(to, 59_999),
+  };
+  const page = usePagedQuery("ListAuditEntries", request, pageSize, 5000);
+  const archived = page.data?.archived_entries;
+  return (
+    <Card
+      title={clusterLogs.get(service) ?? service}
+      note={archived && `Archived entries (${count(archived)}) appear only in the attestation.`}
+      actions={
+        <button type="button" onClick={() => confirmDownload(request)}>
+          Download attestation
+        </button>
+      }
+    >
+      <div class="body row filters">
+        <Search name="Search events" value={query} onChange={setQuery} />
+        <Select
+          name="Event type"
+          value={kinds}
+          onChange={setKinds}
+          options={[["", "All events"], ...kindOptions(service)]}
+        />
+        <label>
+          From
+          <input type="datetime-local" defaultValue={from} onChange={(event) => setFrom(event.currentTarget.value)} />
+        </label>
+        <label>
+          To
+          <input type="datetime-local" defaultValue={to} onChange={(event) => setTo(event.currentTarget.value)} />
+        </label>
+      </div>
+      <Loaded query={page}>
+        {({ entries }) =>
+          entries ? (
+            <Timeline entries={entries} linkRollouts />
+          ) : (
+            <Empty title="No matching events">{page.paging.next && "Select Next to search older entries."}</Empty>
+          )
+        }
+      </Loaded>
+      <Pager paging={page.paging} />
+    </Card>
+  );
+}
+
+export function Audit() {
+  const { cluster } = usePermissions();
+  const [chosen] = useParam("service");
+  const [query, setQuery] = useState("");
+  const services = useQuery("ListServiceSummaries", { query, page_size: 10 }, 30_000).data;
+  // A deleted service is not listed, but still has a log.
+  const names = services?.services?.map((s) => s.service ?? "") ?? (services && query ? [query] : []);
+  const more = num(services?.total) - names.length;
+  const log = chosen || (cluster ? "@host" : "");
+  const link = (name: string) => (
+    <a key={name} href={`#/audit?service=${encodeURIComponent(name)}`} aria-current={name === log ? "page" : undefined}>
+      {clusterLogs.get(name) ?? name}
+    </a>
+  );
+  return (
+    <Page title="Audit" note="A tamper-evident record of changes and decisions.">
+      <div class="with-menu">
+        <nav class="menu" aria-label="Audit logs">
+          {cluster && [...clusterLogs.keys()].map(link)}
+          <Search name="Find a service" value={query} onChange={setQuery} />
+          {names.map(link)}
+          {more > 0 && <span class="note">and {count(more)} more</span>}
+        </nav>
+        {log ? (
+          <Log key={log} service={log} />
+        ) : (
+          <div class="card">
+            <Empty icon="audit" title="Choose a service" />
+          </div>
+        )}
+      </div>
+    </Page>
+  );
+}

@@ -1,0 +1,247 @@
+import type { UpstreamAvailability, WorkerStatus } from "../api.gen";
+import { showDialog } from "../components/dialog";
+import { Search, Select } from "../components/inputs";
+import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat, type Tone } from "../components/layout";
+import { Pager, pageSize, Table } from "../components/table";
+import { count, label, plural, sum } from "../format";
+import { usePagedQuery, useQuery } from "../query";
+import { useParam } from "../router";
+
+const tones: Record<string, Tone> = {
+  AVAILABLE: "good",
+  NEW: "info",
+  SUSPECT: "warn",
+  UNHEALTHY: "bad",
+  EXTRACTED: "neutral",
+  EXPIRED: "neutral",
+  DISABLED: "neutral",
+};
+const pollMs = 5000;
+
+function States({ counts = {} }: { counts?: Record<string, number> }) {
+  const present = Object.keys(tones).filter((state) => counts[state]);
+  if (!present.length) return <span class="muted">No proxies</span>;
+  return (
+    <div class="split">
+      <div class="bar">
+        {present.map((state) => (
+          <i key={state} class={tones[state]} style={{ flexGrow: String(counts[state]) }} />
+        ))}
+      </div>
+      <div class="legend">
+        {present.map((state) => (
+          <span key={state}>
+            <i class={tones[state]} />
+            {label(state)} <b>{count(counts[state])}</b>
+          </span>
+        ))}
+      </div>
+    </div>
+  );
+}
+
+function UpstreamState({ upstream }: { upstream: UpstreamAvailability }) {
+  if (!upstream.enabled) return <Badge tone="neutral">Disabled</Badge>;
+  if (upstream.brake) return <Badge tone="warn">Ejection limited</Badge>;
+  return upstream.source?.problems ? <Badge tone="bad">Source error</Badge> : <Badge tone="good">Enabled</Badge>;
+}
+
+function Upstreams({ rows }: { rows?: UpstreamAvailability[] }) {
+  const showRejected = (u: UpstreamAvailability) =>
+    showDialog(
+      `Rejected lines of ${u.upstream}`,
+      <label>
+        Up to 100 lines
+        <textarea class="output" readOnly value={u.source?.rejected_lines?.join("\n")} />
+      </label>,
+    );
+  return (
+    <Table
+      rows={rows}
+      id={(u) => u.upstream}
+      empty={<Empty title="No upstreams" />}
+      columns={[
+        [
+          "Upstream",
+          (u) => (
+            <>
+              <strong>{u.upstream}</strong> {u.shared && <span class="note">shared</span>}
+            </>
+          ),
+        ],
+        ["State", (u) => <UpstreamState upstream={u} />],
+        ["Proxies", (u) => <States counts={u.by_state} />, "wide"],
+        ["Source read", (u) => u.source?.read_at && <Ago ms={Date.parse(u.source.read_at)} />],
+        ["Accepted", (u) => u.source && count(u.source.accepted), "number"],
+        [
+          "Rejected",
+          (u) =>
+            u.source?.rejected && (
+              <button type="button" class="link" onClick={() => showRejected(u)}>
+                {plural(u.source.rejected, "line")}
+              </button>
+            ),
+          "number",
+        ],
+      ]}
+    />
+  );
+}
+
+function Gateways({ rows }: { rows?: WorkerStatus[] }) {
+  return (
+    <Table
+      rows={rows}
+      id={(w) => w.worker_id}
+      empty={
+        <Empty title="No gateways">
+          Start one with <code>proxy-gateway</code>
+        </Empty>
+      }
+      columns={[
+        ["Gateway", (w) => <strong>{w.worker_id}</strong>],
+        [
+          "State",
+          (w) =>
+            w.connected ? (
+              <Badge tone={w.fenced ? "warn" : "good"}>{w.fenced ? "Fenced" : "Connected"}</Badge>
+            ) : (
+              <Badge tone="bad">Disconnected</Badge>
+            ),
+        ],
+        ["Zone", (w) => w.zone],
+        ["Proxies", (w) => count(w.owned_proxies), "number"],
+        ["Draining", (w) => count(w.draining_proxies), "number"],
+        ["Snapshot", (w) => w.acknowledged_version, "number"],
+      ]}
+    />
+  );
+}
+
+function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
+  const [query, setQuery] = useParam("q");
+  const [upstream, setUpstream] = useParam("upstream");
+  const [state, setState] = useParam("state");
+  const page = usePagedQuery("ListProxies", { query, upstream, state }, pageSize, pollMs);
+  // The host counts matches only for a search.
+  const listed = upstreams.filter((u) => !upstream || u.upstream === upstream);
+  const total = query || state ? page.data?.total : sum(listed.flatMap((u) => Object.values(u.by_state ?? {})));
+  return (
+    <Card
+      title="Proxies"
+      actions={
+        <>
+          <Select
+            name="Upstream"
+            value={upstream}
+            onChange={setUpstream}
+            options={[["", "All upstreams"], ...upstreams.map((u) => [u.upstream ?? ""])]}
+          />
+          <Select
+            name="State"
+            value={state}
+            onChange={setState}
+            options={[["", "All states"], ...Object.keys(tones).map((name) => [name, label(name)])]}
+          />
+          <Search name="Filter proxies" value={query} onChange={setQuery} />
+        </>
+      }
+    >
+      <Loaded query={page}>
+        {({ proxies }) => (
+          <Table
+            rows={proxies?.map((p) => ({ ...p.proxy, ...p }))}
+            id={(p) => p.proxy_id}
+            empty={<Empty title="No matching proxies" />}
+            columns={[
+              [
+                "Proxy",
+                (p) => (
+                  <>
+                    <strong>
+                      {p.host?.includes(":") ? `[${p.host}]` : p.host}:{p.port}
+                    </strong>{" "}
+                    <span class="note">{p.protocol?.replace("PROTOCOL_", "")}</span>
+                    <p class="note">{p.proxy_id}</p>
+                  </>
+                ),
+              ],
+              [
+                "State",
+                (p) => <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>,
+              ],
+              ["Upstream", (p) => p.upstream],
+              ["Gateway", (p) => p.owner_worker_id],
+              ["Exit IP", (p) => p.egress_ip],
+              ["Active", (p) => count(p.active), "number"],
+              [
+                "Last check",
+                (p) =>
+                  (p.last_checked_at || p.last_error) && (
+                    <>
+                      <Ago ms={Date.parse(p.last_checked_at ?? "")} />
+                      <p class="note">{p.last_error}</p>
+                    </>
+                  ),
+                "wide",
+              ],
+            ]}
+          />
+        )}
+      </Loaded>
+      <Pager paging={page.paging} total={total} />
+    </Card>
+  );
+}
+
+export function Egress() {
+  const pool = useQuery("GetAvailability", {}, pollMs);
+  const gateways = useQuery("ListWorkers", {}, pollMs);
+  const upstreams = pool.data?.upstreams ?? [];
+  const workers = gateways.data?.workers ?? [];
+  const inState = (...states: string[]) =>
+    pool.data && count(sum(upstreams.flatMap((u) => states.map((state) => u.by_state?.[state]))));
+  const heading = { title: "Egress", note: "Proxy pools and the gateways that use them." };
+  if (pool.data && !upstreams.length) {
+    return (
+      <Page {...heading}>
+        <Empty icon="egress" title="No proxy pool yet">
+          Publish one with <code>dona pool config publish pool.yaml</code>
+        </Empty>
+      </Page>
+    );
+  }
+  return (
+    <Page {...heading}>
+      <div class="stats">
+        <Stat
+          name="Proxies"
+          value={inState(...Object.keys(tones))}
+          note={`In ${plural(upstreams.length, "upstream")}`}
+        />
+        <Stat name="Available" value={inState("AVAILABLE")} note="Ready for traffic" />
+        <Stat name="Failing" value={inState("SUSPECT", "UNHEALTHY")} note="Suspect or unhealthy" />
+        <Stat
+          name="Gateways"
+          value={gateways.data && count(workers.length)}
+          note={`${workers.filter((w) => w.connected).length} connected`}
+        />
+      </div>
+      {upstreams.map(
+        (u) =>
+          u.source?.problems && (
+            <Notice key={u.upstream} tone="bad">
+              <strong>{u.upstream}:</strong> {u.source.problems.join("; ")}
+            </Notice>
+          ),
+      )}
+      <Card title="Upstreams">
+        <Loaded query={pool}>{() => <Upstreams rows={upstreams} />}</Loaded>
+      </Card>
+      <Card title="Gateways">
+        <Loaded query={gateways}>{() => <Gateways rows={workers} />}</Loaded>
+      </Card>
+      <Proxies upstreams={upstreams} />
+    </Page>
+  );
+}

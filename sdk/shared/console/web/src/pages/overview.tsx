@@ -1,0 +1,205 @@
+import { useState } from "preact/hooks";
+import type { HostStatus, ServiceSummary } from "../api.gen";
+import { Icon } from "../components/icon";
+import { Search } from "../components/inputs";
+import { Badge, Card, Empty, Facts, Loaded, Page, Stat } from "../components/layout";
+import { explanation, liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
+import { Split } from "../components/split";
+import { Pager, pageSize, Table } from "../components/table";
+import { bytes, capitalize, count, decimal, errorRate, num, sum } from "../format";
+import { usePagedQuery, useQuery } from "../query";
+import { rolloutLink, serviceLink, useParam } from "../router";
+import { usePermissions } from "../session";
+
+function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary: ServiceSummary }) {
+  return (
+    <a class="tile" href={rolloutLink(service, rollout.id)}>
+      <div class="row">
+        <strong class="grow">{service}</strong>
+        <RolloutBadge status={rollout} />
+      </div>
+      <span class="muted">
+        {transition(rollout)} · Step {num(rollout.step_index) + 1} of {schedule(rollout).length}
+      </span>
+      {weights && <Split weights={weights} canary={rollout.canary_variant} />}
+      <span class={rollout.alarm ? "bad" : "note"}>{rollout.alarm ?? explanation(rollout)}</span>
+    </a>
+  );
+}
+
+function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boolean }) {
+  return (
+    <Table
+      rows={rows}
+      id={(s) => s.service}
+      empty={
+        filtered ? (
+          <Empty title="No matching services" />
+        ) : (
+          <Empty title="No services yet">
+            Register an endpoint with <code>dona register web --variant v1 --address HOST:PORT</code>
+          </Empty>
+        )
+      }
+      columns={[
+        [
+          "Service",
+          (s) => (
+            <>
+              <a href={serviceLink(s.service)}>{s.service}</a>
+              {s.error && <p class="bad">{s.error}</p>}
+            </>
+          ),
+        ],
+        [
+          "Endpoints",
+          (s) =>
+            s.endpoints && (
+              <span class={num(s.serving_endpoints) < s.endpoints ? "warn" : ""}>
+                {count(s.serving_endpoints)} of {count(s.endpoints)}
+              </span>
+            ),
+          "number",
+        ],
+        [
+          "Requests/s",
+          ({ stats }) => stats && decimal(sum(stats.map((v) => num(v.requests) / (v.window_seconds ?? 60)))),
+          "number",
+        ],
+        [
+          "Errors",
+          ({ stats = [] }) => errorRate(sum(stats.map((v) => v.errors)), sum(stats.map((v) => v.requests))),
+          "number",
+        ],
+        ["Flags", (s) => count(s.flags), "number"],
+        ["Traffic", (s) => s.weights && <Split weights={s.weights} canary={liveCanary(s.rollout)} />, "wide"],
+        [
+          "Last rollout",
+          (s) =>
+            s.rollout && (
+              <a href={rolloutLink(s.service, s.rollout.id)}>
+                <RolloutBadge status={s.rollout} />
+              </a>
+            ),
+        ],
+      ]}
+    />
+  );
+}
+
+function Alarms({ alarms }: { alarms: string[] }) {
+  const [expanded, setExpanded] = useState(false);
+  const shown = expanded ? alarms : alarms.slice(0, 5);
+  return (
+    <Card
+      title="Alarms"
+      actions={
+        shown.length < alarms.length && (
+          <button type="button" class="link" onClick={() => setExpanded(true)}>
+            Show all {alarms.length}
+          </button>
+        )
+      }
+    >
+      <ul class="list alarms bad">
+        {shown.map((alarm) => (
+          <li key={alarm}>
+            <Icon name="warn" />
+            <p>{alarm}</p>
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+function Hosts({ host }: { host: HostStatus }) {
+  const capacity = host.store_capacity_bytes ? ` of ${bytes(host.store_capacity_bytes)}` : "";
+  return (
+    <Facts
+      items={{
+        "This host": host.host_id,
+        Version: host.version,
+        "Other hosts": host.other_hosts?.map((name) => <div key={name}>{name}</div>) ?? "None",
+        Store: (
+          <>
+            {capitalize(host.store ?? "")}{" "}
+            <Badge tone={host.store_state === "ready" ? "good" : "bad"}>{capitalize(host.store_state ?? "")}</Badge>
+          </>
+        ),
+        Durability: capitalize(host.durability ?? ""),
+        "Store usage": host.store_used_bytes && bytes(host.store_used_bytes) + capacity,
+      }}
+    />
+  );
+}
+
+export function Overview() {
+  const { cluster } = usePermissions();
+  const [query, setQuery] = useParam("q");
+  const services = usePagedQuery("ListServiceSummaries", { query }, pageSize);
+  const live = usePagedQuery("ListServiceSummaries", { live_only: true }, 4);
+  const host = useQuery("GetHost", cluster ? {} : null, 5000);
+  const alarms = host.data?.alarms ?? [];
+  return (
+    <Page title="Overview" note="Services, rollouts and the state of the cluster.">
+      <div class="stats">
+        <Stat
+          name="Services"
+          value={services.data && count(services.data.total)}
+          note={query ? "Matching the filter" : "Registered or configured"}
+        />
+        <Stat name="Live rollouts" value={live.data && count(live.data.total)} note="Running, holding or paused" />
+        {cluster && (
+          <Stat
+            name="Alarms"
+            value={host.data && count(alarms.length)}
+            tone={alarms.length ? "bad" : undefined}
+            note={alarms.length ? "Attention required" : "All clear"}
+          />
+        )}
+        {cluster && (
+          <Stat
+            name="Hosts"
+            value={host.data && count(1 + num(host.data.other_hosts?.length))}
+            note={`${capitalize(host.data?.store ?? "")} store`}
+          />
+        )}
+      </div>
+      {alarms.length > 0 && <Alarms alarms={alarms} />}
+      <div class={cluster ? "columns" : ""}>
+        <Card title="Live rollouts">
+          <Loaded query={live}>
+            {(data) =>
+              data.services ? (
+                <div class="tiles">
+                  {data.services.map((s) => (
+                    <LiveRollout key={s.service} summary={s} />
+                  ))}
+                </div>
+              ) : (
+                <Empty title="No rollouts in progress">
+                  Start one with <code>dona rollout start</code>
+                </Empty>
+              )
+            }
+          </Loaded>
+          <Pager paging={live.paging} total={live.data?.total} />
+        </Card>
+        {cluster && (
+          <Card title="Hosts">
+            <Loaded query={host}>{(data) => <Hosts host={data} />}</Loaded>
+          </Card>
+        )}
+      </div>
+      <Card
+        title="Services"
+        note="Rates cover the last minute."
+        actions={<Search name="Filter services" value={query} onChange={setQuery} />}
+      >
+        <Loaded query={services}>{(data) => <Services rows={data.services} filtered={query !== ""} />}</Loaded>
+        <Pager paging={services.paging} total={services.data?.total} />
+      </Card>
+    </Page>
+  );
+}

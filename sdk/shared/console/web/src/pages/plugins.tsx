@@ -1,0 +1,143 @@
+import { call } from "../api";
+import type { PluginStatus } from "../api.gen";
+import { confirmAction, showDialog } from "../components/dialog";
+import { Ago, Badge, Card, Empty, Loaded, Page, type Tone } from "../components/layout";
+import { Table } from "../components/table";
+import { clock, label, num, plural } from "../format";
+import { useQuery } from "../query";
+import { usePermissions } from "../session";
+
+const tones: Record<string, Tone> = {
+  ready: "good",
+  starting: "info",
+  backoff: "warn",
+  quarantined: "bad",
+  rejected: "bad",
+};
+const fullName = (plugin: PluginStatus) => `${plugin.kind}/${plugin.name}`;
+
+function Logs({ plugin: { kind, name } }: { plugin: PluginStatus }) {
+  const query = useQuery("TailPluginLogs", { kind, name, last: 200 });
+  return (
+    <Loaded query={query}>
+      {(lines) =>
+        lines.length ? (
+          <label>
+            Last 200 lines, newest first
+            <textarea
+              class="output"
+              readOnly
+              value={lines
+                .map(
+                  (line) => `${clock(line.unix_ms)}  ${(line.level ?? "").toUpperCase().padEnd(5)}  ${line.text ?? ""}`,
+                )
+                .reverse()
+                .join("\n")}
+            />
+          </label>
+        ) : (
+          <Empty title="No log output">New lines appear here as the plugin writes them.</Empty>
+        )
+      }
+    </Loaded>
+  );
+}
+
+function Actions({ plugin }: { plugin: PluginStatus }) {
+  const reload = () =>
+    confirmAction({
+      title: `Reload ${fullName(plugin)}?`,
+      verb: "Reload",
+      effect: "This host starts a new plugin process and switches to it once it passes its startup checks.",
+      async run() {
+        const after = await call("ReloadPlugin", { kind: plugin.kind, name: plugin.name });
+        return `${fullName(plugin)} is ${after.state}`;
+      },
+    });
+  return (
+    <span class="actions">
+      <button type="button" onClick={() => showDialog(`Logs of ${fullName(plugin)}`, <Logs plugin={plugin} />)}>
+        Logs
+      </button>
+      <button type="button" onClick={reload}>
+        Reload
+      </button>
+    </span>
+  );
+}
+
+function LastError({ plugin: p }: { plugin: PluginStatus }) {
+  return (
+    <>
+      {p.last_error}
+      {p.last_error_unix && (
+        <p class="note">
+          <Ago ms={1000 * num(p.last_error_unix)} />
+          {p.failed_calls && ` · ${plural(p.failed_calls, "failed call")}`}
+        </p>
+      )}
+    </>
+  );
+}
+
+function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
+  const { admin } = usePermissions();
+  return (
+    <Table
+      rows={rows}
+      id={(p) => `${fullName(p)}@${p.host_id}`}
+      empty={
+        <Empty title="No plugins installed">
+          Add one with <code>dona plugin install</code>
+        </Empty>
+      }
+      columns={[
+        [
+          "Plugin",
+          (p) => (
+            <>
+              <strong>{p.name}</strong> <span class="note">{p.kind}</span>
+            </>
+          ),
+        ],
+        ["Host", (p) => p.host_id ?? host],
+        ["Version", (p) => p.version && <span title={p.digest}>{p.version}</span>],
+        [
+          "State",
+          (p) => (
+            <>
+              <Badge tone={tones[p.state ?? ""] ?? "neutral"}>{label(p.state)}</Badge>{" "}
+              <span class="note">{p.reason}</span>
+            </>
+          ),
+        ],
+        ["Last error", (p) => p.last_error && <LastError plugin={p} />, "wide"],
+        ["Actions", (p) => admin && !p.host_id && <Actions plugin={p} />, "end"],
+      ]}
+    />
+  );
+}
+
+export function Plugins() {
+  const query = useQuery("ListPlugins", {});
+  const host = useQuery("GetHost", {}, 5000).data?.host_id;
+  const all = [...(query.data?.plugins ?? []), ...(query.data?.other_hosts ?? [])].sort(
+    (a, b) => Number(a.state === "stopped") - Number(b.state === "stopped") || fullName(a).localeCompare(fullName(b)),
+  );
+  return (
+    <Page title="Plugins" note="Load-balancing strategies, health probes and canary analysis.">
+      <Loaded query={query}>
+        {() => (
+          <>
+            <Card title="Installed" note="On all hosts. Admins can read logs and reload on the connected host.">
+              <PluginTable host={host} rows={all.filter((p) => p.source !== "builtin")} />
+            </Card>
+            <Card title="Built in" note="On the connected host.">
+              <PluginTable host={host} rows={all.filter((p) => p.source === "builtin")} />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

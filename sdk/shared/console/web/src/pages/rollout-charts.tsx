@@ -1,0 +1,46 @@
+import type { RolloutDetail, RolloutPoint, VariantStats } from "../api.gen";
+import { Chart } from "../components/chart";
+import { decimal, millis, num, percent } from "../format";
+
+/** Inserts an empty point where recording stopped, so that the lines show a gap. */
+function withGaps(points: RolloutPoint[], intervalMs: number) {
+  return points.flatMap((point, i): RolloutPoint[] => {
+    const expected = num(point.unix_ms) + intervalMs;
+    return num(points[i + 1]?.unix_ms) > expected ? [point, { unix_ms: String(expected) }] : [point];
+  });
+}
+
+export function RolloutCharts({ detail }: { detail: RolloutDetail }) {
+  const { status = {}, spec = {} } = detail;
+  const points = withGaps(detail.points ?? [], 1000 * (detail.interval_seconds ?? 1));
+  const series = (value: (stats: VariantStats) => number | null) => ({
+    names: [status.stable_variant, status.canary_variant] as [string?, string?],
+    times: points.map((point) => num(point.unix_ms) / 1000),
+    stable: points.map((point) => value(point.stable ?? {})),
+    canary: points.map((point) => value(point.canary ?? {})),
+  });
+  const gated = spec.latency_percentile ?? 95;
+  const plotted = gated === 50 || gated === 99 ? gated : 95;
+  const maxErrors = num(spec.max_error_percent) + num(spec.max_error_fraction) / 100;
+  return (
+    <div class="charts">
+      <Chart
+        title="Requests per second"
+        format={decimal}
+        {...series((s) => (s.window_seconds ? num(s.requests) / s.window_seconds : null))}
+      />
+      <Chart
+        title="Error rate"
+        format={percent}
+        limit={maxErrors < 100 ? maxErrors : undefined}
+        {...series((s) => (s.requests ? (100 * num(s.errors)) / num(s.requests) : null))}
+      />
+      <Chart
+        title={`Latency p${plotted}`}
+        format={millis}
+        limit={plotted === gated ? spec.max_latency_ms : undefined}
+        {...series((s) => num(s[`p${plotted}_us`]) / 1000 || null)}
+      />
+    </div>
+  );
+}

@@ -1,0 +1,191 @@
+import type { AnalysisResult, AuditEntry, RolloutDetail, RolloutStatus } from "../api.gen";
+import { checkName, checkValue } from "../checks";
+import { Ago, Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
+import {
+  explanation,
+  isLive,
+  RolloutBadge,
+  schedule,
+  stateName,
+  stateTone,
+  transition,
+} from "../components/rollout-state";
+import { Split } from "../components/split";
+import { Pager, Table } from "../components/table";
+import { showEntry, Timeline } from "../components/timeline";
+import { capitalize, duration, label, num, share } from "../format";
+import { usePagedQuery, useQuery } from "../query";
+import { serviceLink } from "../router";
+import { usePermissions } from "../session";
+import { RolloutActions } from "./rollout-actions";
+import { RolloutCharts } from "./rollout-charts";
+
+function stepProgress(
+  status: RolloutStatus,
+  index: number,
+  lengthMs: number,
+): { tone: Tone; done: number; text: string } {
+  const at = num(status.step_index);
+  const promoted = status.state === "STATE_PROMOTED";
+  if (index < at || (promoted && at === schedule(status).length - 1 && status.step_started_unix))
+    return { tone: "good", done: 1, text: "Completed" };
+  if (promoted) return { tone: "neutral", done: 0, text: "Skipped" };
+  if (index > at || !status.step_started_unix) {
+    const approval = schedule(status)[index]?.approval ? ", then approval" : "";
+    return { tone: "neutral", done: 0, text: isLive(status) ? duration(lengthMs) + approval : "Not reached" };
+  }
+  const elapsed = isLive(status) ? Math.min(num(status.dwell_ms), lengthMs) : lengthMs;
+  const text =
+    status.state === "STATE_PROGRESSING" ? `${duration(elapsed)} of ${duration(lengthMs)}` : stateName(status);
+  return { tone: stateTone(status), done: lengthMs ? elapsed / lengthMs : 1, text };
+}
+
+function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0 } }: { detail: RolloutDetail }) {
+  return (
+    <div class="columns">
+      <Card title="Steps">
+        <ol class="steps body">
+          {schedule(status).map((step, index) => {
+            const { tone, done, text } = stepProgress(status, index, 1000 * num(step.seconds ?? spec?.step_seconds));
+            return (
+              <li key={step.basis_points} class={tone}>
+                <div class="bar">
+                  <i style={{ width: `${100 * done}%` }} />
+                </div>
+                <b>{share(step.basis_points)}</b> <span>{text}</span>
+              </li>
+            );
+          })}
+        </ol>
+      </Card>
+      <Card title={isLive(status) ? "Traffic split" : "Final traffic split"}>
+        <div class="body">
+          <Split
+            canary={status.canary_variant}
+            weights={[
+              { variant: status.stable_variant, basis_points: 10000 - canary },
+              { variant: status.canary_variant, basis_points: canary },
+            ]}
+          />
+        </div>
+      </Card>
+    </div>
+  );
+}
+
+function Verdict({ check: { verdict } }: { check: AnalysisResult }) {
+  if (verdict === "VERDICT_PASS" || verdict === "VERDICT_BREACH")
+    return <Badge tone={verdict === "VERDICT_PASS" ? "good" : "bad"}>{label(verdict)}</Badge>;
+  return <Badge tone="warn">Missing</Badge>;
+}
+
+function Checks({ checks }: { checks?: AnalysisResult[] }) {
+  return (
+    <Card title="Checks">
+      <Table
+        rows={checks}
+        id={(c) => c.name}
+        empty={<Empty title="No check results">Checks run while the canary receives traffic.</Empty>}
+        columns={[
+          [
+            "Check",
+            (c) => (
+              <>
+                <strong>{c.provider === "built-in" ? capitalize(checkName(c)) : c.name}</strong>{" "}
+                <span class="note">{c.provider}</span>
+              </>
+            ),
+          ],
+          ["Result", (c) => <Verdict check={c} />],
+          ["Measured", (c) => c.has_value && <b>{checkValue(c)}</b>, "number"],
+          ["Threshold", (c) => c.bound],
+          ["Detail", (c) => <span class="muted">{c.detail}</span>, "wide"],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Explanation({ status, latest }: { status: RolloutStatus; latest?: AuditEntry }) {
+  const evidence = latest && status.state !== "STATE_PROGRESSING" && status.state !== "STATE_PENDING" && (
+    <button type="button" class="link" onClick={() => showEntry(latest)}>
+      View evidence
+    </button>
+  );
+  return (
+    <>
+      <Notice tone={stateTone(status)} action={evidence}>
+        {explanation(status)}
+      </Notice>
+      {status.alarm && <Notice tone="bad">{status.alarm}</Notice>}
+      {status.canary_flags && (
+        <Notice tone="warn">
+          These flags still route to {status.canary_variant}: {status.canary_flags.join(", ")}. Roll back to end all
+          exposure.
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStatus }) {
+  // The time range spares the host from scanning the rest of the log. The margin covers clock skew.
+  const margin = 60_000;
+  const events = usePagedQuery(
+    "ListAuditEntries",
+    {
+      service: status.service,
+      rollout_id: status.id,
+      from_unix_ms: String(Math.max(0, num(detail.started_unix_ms) - margin)),
+      to_unix_ms: detail.ended_unix_ms && String(num(detail.ended_unix_ms) + margin),
+    },
+    20,
+  );
+  return (
+    <>
+      <Explanation status={status} latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined} />
+      <Progress detail={detail} />
+      <RolloutCharts detail={detail} />
+      <Checks checks={status.analysis} />
+      <Card title="Events">
+        <Loaded query={events}>
+          {({ entries }) =>
+            entries ? (
+              <Timeline entries={entries} />
+            ) : (
+              <Empty title="No events on this page">Archived events are available in the service's attestation.</Empty>
+            )
+          }
+        </Loaded>
+        <Pager paging={events.paging} />
+      </Card>
+    </>
+  );
+}
+
+export function Rollout({ service, id }: { service: string; id?: string }) {
+  const { change } = usePermissions();
+  const query = useQuery("GetRollout", { service, id }, 1000);
+  const { status, current, started_unix_ms: started, ended_unix_ms: ended } = query.data ?? {};
+  return (
+    <Page
+      title={status ? `${service} ${transition(status)}` : "Rollout"}
+      parents={[
+        ["Overview", "#/"],
+        [service, serviceLink(service)],
+      ]}
+      badge={status && <RolloutBadge status={status} />}
+      note={
+        status && (
+          <>
+            Started <Ago ms={started} />
+            {ended && ` · Ran for ${duration(num(ended) - num(started))}`} · {status.id}
+          </>
+        )
+      }
+      actions={status && current && change && <RolloutActions status={status} />}
+    >
+      <Loaded query={query}>{(detail) => <Report detail={detail} status={detail.status ?? {}} />}</Loaded>
+    </Page>
+  );
+}

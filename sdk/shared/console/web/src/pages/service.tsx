@@ -1,0 +1,158 @@
+import type { StatusReply } from "../api.gen";
+import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../components/layout";
+import { isLive, RolloutBadge, stateName, stateTone, transition } from "../components/rollout-state";
+import { basisPoints } from "../components/split";
+import { Table } from "../components/table";
+import { count, decimal, errorRate, latency, num, plural, share } from "../format";
+import { useQuery } from "../query";
+import { rolloutLink } from "../router";
+import { Endpoints } from "./service-endpoints";
+import { Explain } from "./service-explain";
+import { Flags } from "./service-flags";
+
+function Notices({ status: { rollout, warnings = [], checks, watchers } }: { status: StatusReply }) {
+  const rejected = watchers?.rejected?.map((r) => `A client rejected version ${r.version}: ${r.rejected_reason}`) ?? [];
+  return (
+    <>
+      {rollout && isLive(rollout) && (
+        <Notice tone={stateTone(rollout)} action={<a href={rolloutLink(rollout.service, rollout.id)}>Open rollout</a>}>
+          Rollout <strong>{transition(rollout)}</strong> is {stateName(rollout).toLowerCase()}.
+        </Notice>
+      )}
+      {[rollout?.alarm, checks?.alarm].map(
+        (text) =>
+          text && (
+            <Notice key={text} tone="bad">
+              {text}
+            </Notice>
+          ),
+      )}
+      {[...new Set([...warnings, ...rejected])].map((text) => (
+        <Notice key={text} tone="warn">
+          {text}
+        </Notice>
+      ))}
+    </>
+  );
+}
+
+function Variants({ status: { config = {}, stats = [] } }: { status: StatusReply }) {
+  const { endpoints = [], weights = [], quarantined_variants: quarantined = [] } = config;
+  const names = new Set([...[...endpoints, ...weights, ...stats].map((item) => item.variant ?? ""), ...quarantined]);
+  const rows = [...names].sort().map((name) => ({ name, ...stats.find((s) => s.variant === name) }));
+  return (
+    <Card title="Variants" note="Rates and latencies cover the last minute.">
+      <Table
+        rows={rows}
+        id={(v) => v.name}
+        empty={<Empty title="No variants">Variants appear when endpoints register.</Empty>}
+        columns={[
+          [
+            "Variant",
+            (v) => (
+              <>
+                <strong>{v.name}</strong> {quarantined.includes(v.name) && <Badge tone="bad">Quarantined</Badge>}
+              </>
+            ),
+          ],
+          [
+            "Traffic",
+            (v) => weights.length > 0 && share(basisPoints(weights.find((w) => w.variant === v.name) ?? {})),
+            "number",
+          ],
+          ["Endpoints", (v) => count(endpoints.filter((e) => e.variant === v.name).length), "number"],
+          ["Requests/s", (v) => decimal(num(v.requests) / (v.window_seconds ?? 60)), "number"],
+          ["Errors", (v) => errorRate(v.errors, v.requests), "number"],
+          ["p50", (v) => latency(v.p50_us), "number"],
+          ["p99", (v) => latency(v.p99_us), "number"],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared } }: { status: StatusReply }) {
+  return (
+    <Card title="Configuration">
+      <Facts
+        items={{
+          Clients: watchers.connected
+            ? `${count(watchers.on_current_version)} of ${count(watchers.connected)} up to date`
+            : "None connected",
+          "xDS clients": count(watchers.xds_clients),
+          Residency: policy.residency?.allowed_regions?.join(", ") ?? "Any region",
+          Strategy: policy.strategy ?? "Default",
+          "Health probe": policy.probe ?? "None",
+          Ingress: ingresses?.map((rule) => `${rule.host}${rule.path_prefix ?? ""}`).join(", "),
+          "Shared with": shared?.consumers?.join(", "),
+        }}
+      />
+    </Card>
+  );
+}
+
+function History({ service }: { service: string }) {
+  const query = useQuery("ListRollouts", { service }, 5000);
+  return (
+    <Card title="Rollouts">
+      <Loaded query={query}>
+        {({ rollouts }) =>
+          rollouts ? (
+            <ul class="list">
+              {rollouts.map(({ status = {}, started_unix_ms }) => (
+                <li key={status.id} class="row">
+                  <div class="grow">
+                    <a href={rolloutLink(service, status.id)}>{transition(status)}</a>
+                    <p class="note">
+                      Started <Ago ms={started_unix_ms} />
+                    </p>
+                  </div>
+                  <RolloutBadge status={status} />
+                </li>
+              ))}
+            </ul>
+          ) : (
+            <Empty title="No rollouts yet">
+              Start one with <code>dona rollout start</code>
+            </Empty>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Service({ service }: { service: string }) {
+  const query = useQuery("GetStatus", { service });
+  const config = query.data?.config;
+  return (
+    <Page
+      title={service}
+      parents={[["Overview", "#/"]]}
+      note={config && `${plural(config.endpoints?.length, "endpoint")} · Configuration version ${config.version}`}
+      actions={
+        <a class="button" href={`#/audit?service=${service}`}>
+          Audit log
+        </a>
+      }
+    >
+      <Loaded query={query}>
+        {(status) => (
+          <>
+            <Notices status={status} />
+            <div class="columns">
+              <Variants status={status} />
+              <Configuration status={status} />
+            </div>
+            <Flags service={service} status={status} />
+            <Endpoints status={status} />
+            <div class="columns">
+              <Explain service={service} />
+              <History service={service} />
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,84 @@
+import { useLayoutEffect, useState } from "preact/hooks";
+import { type ApiError, call, type Method, type Reply, type Request } from "./api";
+import { Store } from "./store";
+
+export type Query<T> = { data?: T; error?: ApiError };
+
+/** The number of mounted queries whose last poll failed with a transient error. */
+export const failing = new Store(0);
+
+const refreshes = new Store(0);
+export const refresh = () => refreshes.set(refreshes.value + 1);
+document.addEventListener("visibilitychange", () => document.hidden || refresh());
+
+/**
+ * Polls a method while the tab is visible. Watches would each occupy one of the six
+ * HTTP/1.1 connections that all tabs share. A null request disables the query.
+ */
+export function useQuery<M extends Method>(method: M, request: Request<M> | null, intervalMs = 2000): Query<Reply<M>> {
+  const key = request && JSON.stringify(request);
+  const [state, setState] = useState<Query<Reply<M>> & { key?: string }>({});
+
+  useLayoutEffect(() => {
+    if (!key) return;
+    let timer = 0;
+    let latest = 0;
+    let last: Query<Reply<M>> = {};
+    const poll = async () => {
+      clearTimeout(timer);
+      const attempt = ++latest;
+      const began = performance.now();
+      const next = await call(method, JSON.parse(key), 15_000).then(
+        (data) => ({ data }),
+        (error: ApiError) => ({ error, data: error.transient ? last.data : undefined }),
+      );
+      if (attempt !== latest) return;
+      last = next;
+      setState({ ...next, key });
+      // Slow calls are repeated less often, to spare a busy host.
+      const delay = last.error ? 2000 : Math.max(intervalMs, Math.min(4 * (performance.now() - began), 10_000));
+      if (delay < Infinity) timer = setTimeout(() => document.hidden || poll(), delay);
+    };
+    poll();
+    const unsubscribe = refreshes.subscribe(poll);
+    return () => {
+      latest++;
+      clearTimeout(timer);
+      unsubscribe();
+    };
+  }, [method, key, intervalMs]);
+
+  const current = state.key === key ? state : {};
+  const transient = current.error?.transient;
+  useLayoutEffect(() => {
+    if (!transient) return;
+    failing.set(failing.value + 1);
+    return () => failing.set(failing.value - 1);
+  }, [transient]);
+  return current;
+}
+
+export type Paging = { index: number; size: number; previous?: () => void; next?: () => void };
+type PagedMethod = "ListServiceSummaries" | "ListProxies" | "ListAuditEntries";
+
+/** Polls one page of a list. Changing the request returns to the first page. */
+export function usePagedQuery<M extends PagedMethod>(
+  method: M,
+  request: Request<M>,
+  size: number,
+  intervalMs?: number,
+) {
+  const key = JSON.stringify(request);
+  const [visited, setVisited] = useState({ key, tokens: [] as string[] });
+  useLayoutEffect(() => setVisited({ key, tokens: [] }), [key]);
+  const tokens = visited.key === key ? visited.tokens : [];
+  const query = useQuery(method, { ...request, page_size: size, page_token: tokens.at(-1) }, intervalMs);
+  const next = query.data?.next_page_token;
+  const paging: Paging = {
+    index: tokens.length,
+    size,
+    previous: tokens.length ? () => setVisited({ key, tokens: tokens.slice(0, -1) }) : undefined,
+    next: next ? () => setVisited({ key, tokens: [...tokens, next] }) : undefined,
+  };
+  return { ...query, paging };
+}

@@ -1,0 +1,30 @@
+import { token } from "./session";
+import { Store, useStore } from "./store";
+
+function read() {
+  const key = /^#key=(\w+)$/.exec(location.hash)?.[1]; // the link that dona ui prints
+  if (key) {
+    token.set(key);
+    history.replaceState(null, "", "#/");
+  }
+  const [path = "", query] = location.hash.replace(/^#\/?/, "").split("?");
+  return { path, params: new URLSearchParams(query) };
+}
+
+export const route = new Store(read());
+addEventListener("hashchange", () => route.set(read()));
+
+/** A filter that is kept in the URL, so that it survives a reload and can be shared. */
+export function useParam(name: string): [string, (value: string) => void] {
+  const set = (value: string) => {
+    const { path, params } = read();
+    if (value) params.set(name, value);
+    else params.delete(name);
+    history.replaceState(null, "", `#/${path}${params.size ? `?${params}` : ""}`);
+    route.set(read());
+  };
+  return [useStore(route).params.get(name) ?? "", set];
+}
+
+export const serviceLink = (service = "") => `#/services/${service}`;
+export const rolloutLink = (service = "", id = "") => `${serviceLink(service)}/rollouts/${id}`;

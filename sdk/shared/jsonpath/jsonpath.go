@@ -1,0 +1,52 @@
+// Package jsonpath implements the part of JSONPath that selects a single value, for
+// settings that point into the response of another program.
+package jsonpath
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+var segment = regexp.MustCompile(`^(?:\.([^.\[\]*\s]+)|\['([^']+)'\]|\["([^"]+)"\]|\[(-?\d+)\])`)
+
+// Parse splits a path such as $.data['items'][0] into keys. The leading $. is optional.
+func Parse(path string) (keys []string, err error) {
+	rest, rooted := strings.CutPrefix(path, "$")
+	if !rooted && !strings.HasPrefix(rest, ".") && !strings.HasPrefix(rest, "[") {
+		rest = "." + rest
+	}
+	for rest != "" {
+		m := segment.FindStringSubmatch(rest)
+		if m == nil {
+			return nil, fmt.Errorf("path: expected .name, ['name'] or [index] at %.32q", rest)
+		}
+		keys, rest = append(keys, strings.Join(m[1:], "")), rest[len(m[0]):]
+	}
+	return keys, nil
+}
+
+// Get returns the value at keys in a decoded document. A negative index counts from the end.
+func Get(v any, keys []string) (value any, ok bool) {
+	for _, key := range keys {
+		switch parent := v.(type) {
+		case map[string]any:
+			v, ok = parent[key]
+		case []any:
+			i, err := strconv.Atoi(key)
+			if i < 0 {
+				i += len(parent)
+			}
+			if ok = err == nil && i >= 0 && i < len(parent); ok {
+				v = parent[i]
+			}
+		default:
+			ok = false
+		}
+		if !ok {
+			return nil, false
+		}
+	}
+	return v, true
+}
