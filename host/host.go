@@ -32,6 +32,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/cluster"
+	"github.com/dodona-project/dodona/host/internal/kubeauth"
 	"github.com/dodona-project/dodona/host/internal/notify"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/rest"
@@ -101,6 +102,7 @@ type Host struct {
 
 	routes        atomic.Pointer[apiRoutes]
 	roles         *access.Mapping
+	accounts      *kubeauth.Verifier // nil without kubernetes.accounts_file
 	extractTokens *rest.Tokens
 
 	identity      api.Identity // this host's own; nil = nobody here has one
@@ -133,6 +135,9 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
 	}
 	if err := h.loadRoles(); err != nil {
+		return nil, err
+	}
+	if err := h.loadServiceAccounts(); err != nil {
 		return nil, err
 	}
 	if err := h.loadReceivers(); err != nil {
@@ -329,6 +334,7 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("deployments", critical(h.delivery.Run))
 	loop("sharing", h.control.EndShutOut)
 	loop("ofrep", h.runOFREP)
+	loop("controllers", h.watchControllers)
 	loop("planner", h.planner.Run)
 	loop("checks", h.checks.Run)
 	loop("checker", h.checker.Run)
@@ -351,6 +357,9 @@ func (h *Host) Run(ctx context.Context) error {
 	go func() { failed <- h.grpc.Serve(h.grpcListener) }()
 	h.http = h.newHTTP(h.allRoutes()) // with the identity that there is by now
 	go func() { failed <- h.serveHTTP(h.httpListener) }()
+	if h.accounts != nil {
+		loop("service accounts", h.accounts.Run)
+	}
 	if h.own != nil {
 		loop("host identity", h.own.run)
 	}

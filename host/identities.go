@@ -36,6 +36,9 @@ func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
 	if o.Given, err = configuredCA(c); err != nil {
 		return err
 	}
+	if h.accounts != nil {
+		o.ReviewToken = h.accounts.Review
+	}
 	if h.shared() {
 		o.Lacks = h.lacks
 	}

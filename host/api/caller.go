@@ -51,6 +51,7 @@ var everyone = []Role{Workload, Worker, Checker, Admin}
 // roleOf is what each kind of identity is to the API.
 var roleOf = map[identity.Kind]Role{
 	identity.Service: Workload, identity.Worker: Worker, identity.Checker: Checker, identity.Admin: Admin, identity.Host: Host,
+	identity.Controller: Controller,
 }
 
 // callerOf is who has an identity.

@@ -124,7 +124,8 @@ func (g *guard) admit(ctx context.Context, c client, method string, rule *Rule, 
 // needsStore reports whether a method is unavailable while the host waits for its store.
 func needsStore(method string) bool {
 	for _, service := range []grpc.ServiceDesc{donav1.ControlPlane_ServiceDesc, donav1.Access_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc,
-		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc, donav1.Insights_ServiceDesc, donav1.Declarative_ServiceDesc} {
+		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc, donav1.Insights_ServiceDesc, donav1.Declarative_ServiceDesc,
+		donav1.EndpointSync_ServiceDesc} {
 		if strings.HasPrefix(method, "/"+service.ServiceName+"/") {
 			return true
 		}

@@ -239,6 +239,14 @@ func TestOtherObjects(t *testing.T) {
 				Levels: []controlplanev1.CheckLevel{controlplanev1.CheckLevel_CHECK_LEVEL_BASIC}, MaxInFlight: 1})
 			return recv(s, &controlplanev1.CheckTask{}, err)
 		}, codes.Unavailable}, // there is nothing to check
+		donav1.EndpointSync_SyncEndpoints_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewEndpointSyncClient(conn).SyncEndpoints(ctx(t), &donav1.SyncEndpointsRequest{Source: name})
+			return err
+		}, codes.OK},
+		donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewEndpointSyncClient(conn).ListSyncedEndpoints(ctx(t), &donav1.ListSyncedEndpointsRequest{Source: name})
+			return err
+		}, codes.OK},
 		controlplanev1.WorkerControlPlane_RegisterWorker_FullMethodName: ofWorker(func(c controlplanev1.WorkerControlPlaneClient, name string) error {
 			_, err := c.RegisterWorker(ctx(t), workerNamed(name))
 			return err
@@ -299,7 +307,9 @@ var unseen = func() map[string]bool {
 // be the caller's own.
 func TestObjectsAreNamed(t *testing.T) {
 	for method, rule := range api.Policy {
-		operators := !slices.ContainsFunc(rule.Roles, func(r api.Role) bool { return r == api.Workload || r == api.Worker || r == api.Checker })
+		operators := !slices.ContainsFunc(rule.Roles, func(r api.Role) bool {
+			return r == api.Workload || r == api.Worker || r == api.Checker || r == api.Controller
+		})
 		anyone := slices.Contains(rule.Roles, api.Anyone)
 		if named := rule.Object != ""; named == (operators || anyone) {
 			t.Errorf("%s, for %v, has the object %q", method, rule.Roles, rule.Object)

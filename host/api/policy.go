@@ -25,7 +25,8 @@ const (
 	Viewer   Role = "viewer"   // a read-only operator
 	Deployer Role = "deployer" // an operator of named services
 
-	Evaluator Role = "evaluator" // an OFREP client of named services
+	Evaluator  Role = "evaluator"  // an OFREP client of named services
+	Controller Role = "controller" // syncs endpoints from another registry: controller/<name>
 )
 
 // Rule is one row of the table: who may call an RPC, how much and how often.
@@ -137,6 +138,9 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
+	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
+	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
+
 	adsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 	lrsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 
@@ -220,7 +224,7 @@ var Policy = map[string]Rule{
 
 	// All instances of a service are one identity: 10,000 of them renew SVIDs of an hour
 	// 5.6 times a second, and some of them start at once.
-	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Admin, Host}, Object: "service or path", MaxBytes: bootstrapMessage, Rate: 10, Burst: 600, Class: Control},
+	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: bootstrapMessage, Rate: 10, Burst: 600, Class: Control},
 
 	grpc_health_v1.Health_Check_FullMethodName: liveness(),
 	grpc_health_v1.Health_Watch_FullMethodName: liveness(),

@@ -68,7 +68,8 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
 		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile",
-		extractionToken: nobody, "": nobody,
+		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints",
+		extractionToken:  nobody, "": nobody,
 	} {
 		for transport, call := range s.login(credential).transports() {
 			for method, rule := range api.Policy {

@@ -128,6 +128,7 @@ func NewEdge(o Options) (*Edge, error) {
 	}
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
 	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))
+	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
 	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)

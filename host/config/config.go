@@ -58,6 +58,7 @@ type Config struct {
 
 	RolesFile    string   // maps SPIFFE IDs to roles; empty = none
 	AllowedHosts []string // lower case
+	Kubernetes   Kubernetes
 
 	Heartbeat    time.Duration // that endpoints are told
 	RestartGrace time.Duration // longest wait for remembered endpoints after a start
@@ -360,7 +361,7 @@ func Settings() []Setting {
 		{Key: "plugins.backoff.max", Flag: "plugins-backoff-max", Default: "1m",
 			Help: "maximum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Max }, 10*time.Millisecond, time.Hour)},
-	}, slices.Concat(auditSettings(), accessSettings(), monitoringSettings(), identitySettings(), controlPlane())...)
+	}, slices.Concat(auditSettings(), accessSettings(), kubernetesSettings(), monitoringSettings(), identitySettings(), controlPlane())...)
 }
 
 // Defaults returns the configuration of a host that is told nothing.

@@ -69,6 +69,9 @@ func (c *Config) checkIdentities(where func(key string) string) (problems []Prob
 	if c.BootstrapTLSOnly && (c.Dev || c.Plaintext) && c.Identities {
 		add("bootstrap.reach", "cannot be tls, because a host in dev or plaintext mode has no certificate")
 	}
+	if c.Kubernetes.AccountsFile != "" && (!c.Identities || c.BootstrapPublic && !c.BootstrapTLSOnly) {
+		add("kubernetes.accounts_file", "requires bootstrap.listen, with bootstrap.reach set to tls or loopback")
+	}
 	if c.WorkloadAPI && (c.IdentityDir != "" || c.ControlPlane.TLSCert != "" || c.Plaintext) {
 		add("identity.workload_api", "cannot be combined with identity.dir, controlPlane.tls.cert or plaintext mode")
 	}

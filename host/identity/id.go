@@ -19,6 +19,8 @@ const (
 	Checker Kind = "checker" // <environment>/checker/<id>
 	Admin   Kind = "admin"   // admin/<name>
 	Host    Kind = "host"    // host/<id>
+
+	Controller Kind = "controller" // controller/<name>
 )
 
 // MaxIDLen bounds a SPIFFE ID, in bytes.
@@ -46,7 +48,7 @@ func (id ID) Path() string {
 	return string(id.Kind) + "/" + id.Name
 }
 
-// ParseID reads a SPIFFE ID of one of the five kinds. The error continues the name of
+// ParseID reads a SPIFFE ID of one of the known kinds. The error continues the name of
 // what held it.
 func ParseID(text string) (ID, error) {
 	if len(text) > MaxIDLen {
@@ -76,13 +78,13 @@ func parsePath(domain, path string) (ID, error) {
 	switch len(parts) {
 	case 2:
 		id.Kind, id.Name = Kind(parts[0]), parts[1]
-		known = id.Kind == Service || id.Kind == Admin || id.Kind == Host
+		known = id.Kind == Service || id.Kind == Admin || id.Kind == Host || id.Kind == Controller
 	case 3:
 		id.Environment, id.Kind, id.Name = parts[0], Kind(parts[1]), parts[2]
 		known = id.Kind == Worker || id.Kind == Checker
 	}
 	if !known {
-		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
+		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name>, controller/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
 	}
 	for _, part := range parts {
 		if spiffeid.ValidatePathSegment(part) != nil {

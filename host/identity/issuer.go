@@ -29,6 +29,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
 )
 
 // Options of an Issuer.
@@ -58,6 +59,9 @@ type Options struct {
 		x509bundle.Source
 	}
 
+	// ReviewToken verifies a Kubernetes service account token; nil = they are rejected.
+	ReviewToken func(ctx context.Context, token string) (*ServiceAccount, error)
+
 	// Lacks lists hosts that have not the key of an authority; nil: there are no others.
 	Lacks func(tx store.ReadTx, keyID string) ([]string, error)
 }
@@ -84,9 +88,9 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	}
 	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain}}
 	i.issued = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal.",
+		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal, kubernetes.",
 	}, []string{"via"})
-	for _, via := range []string{"token", "renewal"} {
+	for _, via := range []string{"token", "renewal", "kubernetes"} {
 		i.issued.WithLabelValues(via)
 	}
 	if err := i.found(ctx); err != nil {
@@ -158,6 +162,9 @@ func (i *Issuer) WithToken(ctx context.Context, token string, req Request) (*SVI
 	if err != nil {
 		return nil, err
 	}
+	if isJWT(token) {
+		return i.withServiceAccount(ctx, token, want, issuance{csr: csr, key: key})
+	}
 	var id ID
 	if err := i.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		_, id, err = i.granted(tx, token, want)
@@ -171,6 +178,9 @@ func (i *Issuer) WithToken(ctx context.Context, token string, req Request) (*SVI
 // Renew issues the next SVID to who has one, and to nobody else: the caller's identity
 // was verified by the connection. Refusals: as WithToken.
 func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, error) {
+	if serviceaccount.Issued(req.Current) {
+		return nil, refusal.New(refusal.Denied, "this SVID was issued for a service account token and cannot be renewed; present a current token with dona svid agent or dona svid issue")
+	}
 	if req.Service != "" || req.Path != "" {
 		id, err := i.named(req.Service, req.Path)
 		if err != nil {
@@ -259,12 +269,13 @@ type issuance struct {
 	key     []byte            // if the host generated it
 	token   string            // to spend; empty for a renewal
 	current *x509.Certificate // being renewed, if known
+	account *ServiceAccount   // if it presented a service account token
 	own     bool              // this host's own SVID
 }
 
 // lifetime never shortens an operator's validity, unless another CA granted it.
 func (i *Issuer) lifetime(req issuance, signer *CA, now time.Time) time.Duration {
-	if req.id.Kind != Admin {
+	if req.id.Kind != Admin || req.account != nil {
 		return i.o.TTL
 	}
 	ttl := cmp.Or(i.o.OperatorTTL, i.o.TTL)
@@ -286,6 +297,9 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*
 		options := leafOptions{notBefore: earliestNotBefore(i.o.Revocations.lookup(req.id.String()))}
 		if req.own {
 			options.sans = i.o.HostSANs
+		}
+		if req.account != nil {
+			options.commonName = serviceaccount.CommonName
 		}
 		leaf, err := v.signer.sign(req.id, req.csr.Key, now, i.lifetime(req, v.signer, now), i.o.MinTTL, options)
 		if err != nil {
@@ -312,6 +326,8 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*
 		}
 		if req.token != "" {
 			i.issued.WithLabelValues("token").Inc()
+		} else if req.account != nil {
+			i.issued.WithLabelValues("kubernetes").Inc()
 		} else {
 			i.issued.WithLabelValues("renewal").Inc()
 		}
@@ -354,6 +370,8 @@ func (i *Issuer) commit(tx store.Tx, req issuance, signer *CA, leaf *Leaf) error
 			return err
 		}
 		via, enrolledBy = "token "+t.GetId(), t.GetCreatedBy()
+	} else if a := req.account; a != nil {
+		via, enrolledBy = "kubernetes pod "+cmp.Or(a.PodUID, "none")+" account "+a.Name, "kubernetes:"+a.Name
 	} else if req.current != nil && req.current.Subject.CommonName == recoveryName {
 		via, enrolledBy = recoveryName, "local:recovery"
 	}

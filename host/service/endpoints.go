@@ -25,7 +25,12 @@ var _ session.Plane = (*Plane)(nil)
 // after a restart of the host or a lost connection, writes nothing but its
 // generation, so nothing is pushed and no entry is made.
 func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload proto.Message) error {
-	beat := payload.(*donav1.EndpointHeartbeat)
+	return p.putEndpoint(tx, lease, previous, payload.(*donav1.EndpointHeartbeat), "")
+}
+
+// putEndpoint writes an endpoint for its lease or, if source is set, for a controller.
+// It returns AlreadyExists and writes nothing if the ID has another owner.
+func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string) error {
 	key := endpointKey(lease.Scope, lease.Id)
 	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope)); err != nil {
 		return err // prefetch, for one round trip
@@ -34,6 +39,9 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 	version, damaged, err := loadOld(tx, key, &old)
 	if err != nil {
 		return err
+	}
+	if version != 0 && !damaged && old.Source != source {
+		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
 	}
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
@@ -46,6 +54,7 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 		Draining:     beat.Draining || beat.Failed,
 		Failed:       beat.Failed,
 		InstanceId:   beat.InstanceId,
+		Source:       source,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -84,6 +93,8 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 	reason := ""
 	if version != 0 {
 		reason = "replaces an endpoint of this id"
+	} else if source != "" {
+		reason = "synced by controller " + source
 	}
 	return p.audit.Append(tx, lease.Scope, audit.Entry{Kind: "endpoint.register", Actor: p.host, Detail: map[string]string{
 		"endpoint_id": lease.Id, "variant": beat.Variant, "region": beat.Region, "reason": reason,
@@ -214,6 +225,9 @@ func live(e *statev1.EndpointState) bool { return e != nil && !e.Draining && !e.
 // weigh computes an endpoint's lb_weight from its lease and what was reported of
 // its calls, and keeps the published one unless it moved enough.
 func (p *Plane) weigh(tx store.ReadTx, lease *statev1.Lease, ep *statev1.EndpointState) (uint32, error) {
+	if ep.Source != "" { // no heartbeat would raise a reduced weight again
+		return LBWeight(Load{Age: slowStart, Draining: ep.Draining}), nil
+	}
 	var calls statev1.EndpointCalls
 	if _, err := loadDerived(tx, callsKey(lease.Scope, lease.Id), &calls); err != nil {
 		return 0, err

@@ -71,6 +71,7 @@ type ControlPlaneClient interface {
 	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
 	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
 	//     host.
+	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
 	//
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
@@ -725,6 +726,7 @@ type ControlPlaneServer interface {
 	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
 	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
 	//     host.
+	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
 	//
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//

@@ -22,8 +22,9 @@ const (
 )
 
 type IssueSvidRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	BootstrapToken string                 `protobuf:"bytes,1,opt,name=bootstrap_token,json=bootstrapToken,proto3" json:"bootstrap_token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A bootstrap token or a Kubernetes service account token.
+	BootstrapToken string `protobuf:"bytes,1,opt,name=bootstrap_token,json=bootstrapToken,proto3" json:"bootstrap_token,omitempty"`
 	// Becomes spiffe://<trust-domain>/svc/<service>. Workers and checkers use
 	// `path` instead.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`

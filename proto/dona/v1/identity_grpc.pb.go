@@ -37,10 +37,12 @@ type IdentityClient interface {
 	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
 	//     host does not generate keys; a token is sent to the mTLS listener.
 	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
-	//     identity; a renewal names another identity.
+	//     identity; a renewal names another identity, or its SVID was issued for a service
+	//     account token.
 	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
 	//     identities, or the CA expires too soon.
-	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key.
+	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
+	//     the Kubernetes API server could not verify the token.
 	//
 	// Durability: durable.
 	//
@@ -81,10 +83,12 @@ type IdentityServer interface {
 	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
 	//     host does not generate keys; a token is sent to the mTLS listener.
 	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
-	//     identity; a renewal names another identity.
+	//     identity; a renewal names another identity, or its SVID was issued for a service
+	//     account token.
 	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
 	//     identities, or the CA expires too soon.
-	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key.
+	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
+	//     the Kubernetes API server could not verify the token.
 	//
 	// Durability: durable.
 	//

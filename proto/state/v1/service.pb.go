@@ -460,6 +460,7 @@ type EndpointState struct {
 	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
 	InstanceId    uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Failed        bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
+	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"` // the controller that syncs it; empty if it has a lease
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +558,74 @@ func (x *EndpointState) GetFailed() bool {
 	return false
 }
 
+func (x *EndpointState) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+// sync/<source>; index sync. The last call of an endpoint controller.
+type SyncSource struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SyncId        uint64                 `protobuf:"fixed64,1,opt,name=sync_id,json=syncId,proto3" json:"sync_id,omitempty"`
+	SeenMs        int64                  `protobuf:"varint,2,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"` // store clock
+	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncSource) Reset() {
+	*x = SyncSource{}
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncSource) ProtoMessage() {}
+
+func (x *SyncSource) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
+func (*SyncSource) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SyncSource) GetSyncId() uint64 {
+	if x != nil {
+		return x.SyncId
+	}
+	return 0
+}
+
+func (x *SyncSource) GetSeenMs() int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
+func (x *SyncSource) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
 // svc/<service>/crashes: the most recent endpoint failures, oldest first.
 type Crashes struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -568,7 +637,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +649,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +662,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -622,7 +691,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +703,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +716,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -688,7 +757,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +769,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +782,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -734,7 +803,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -746,7 +815,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -759,7 +828,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -786,7 +855,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +867,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +880,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -833,7 +902,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +914,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +927,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -899,7 +968,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -911,7 +980,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -924,7 +993,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -946,7 +1015,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1027,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1040,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1010,7 +1079,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1091,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1104,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Planning) GetHost() string {
@@ -1113,7 +1182,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
-	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xfe\x02\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\x96\x03\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -1126,10 +1195,17 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x03out\x18\a \x01(\bR\x03out\x12\x1f\n" +
 	"\vinstance_id\x18\b \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06failed\x18\t \x01(\bR\x06failed\x1a9\n" +
+	"\x06failed\x18\t \x01(\bR\x06failed\x12\x16\n" +
+	"\x06source\x18\n" +
+	" \x01(\tR\x06source\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"`\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\n" +
+	"SyncSource\x12\x17\n" +
+	"\async_id\x18\x01 \x01(\x06R\x06syncId\x12\x17\n" +
+	"\aseen_ms\x18\x02 \x01(\x03R\x06seenMs\x12\x1a\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"`\n" +
 	"\aCrashes\x12)\n" +
 	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\x12*\n" +
 	"\x11canary_drained_ms\x18\x02 \x01(\x03R\x0fcanaryDrainedMs\"x\n" +
@@ -1182,7 +1258,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_state_v1_service_proto_goTypes = []any{
 	(*ServiceHead)(nil),        // 0: state.v1.ServiceHead
 	(*ServiceList)(nil),        // 1: state.v1.ServiceList
@@ -1191,35 +1267,36 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*ExposureTally)(nil),      // 4: state.v1.ExposureTally
 	(*Cell)(nil),               // 5: state.v1.Cell
 	(*EndpointState)(nil),      // 6: state.v1.EndpointState
-	(*Crashes)(nil),            // 7: state.v1.Crashes
-	(*Crash)(nil),              // 8: state.v1.Crash
-	(*FlagState)(nil),          // 9: state.v1.FlagState
-	(*Weights)(nil),            // 10: state.v1.Weights
-	(*Quarantine)(nil),         // 11: state.v1.Quarantine
-	(*QuarantinedVariant)(nil), // 12: state.v1.QuarantinedVariant
-	(*Policy)(nil),             // 13: state.v1.Policy
-	(*PlanState)(nil),          // 14: state.v1.PlanState
-	(*Planning)(nil),           // 15: state.v1.Planning
-	nil,                        // 16: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),             // 17: dona.v1.Reason
-	(*v1.Endpoint)(nil),        // 18: dona.v1.Endpoint
-	(*v1.FlagRule)(nil),        // 19: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),   // 20: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),   // 21: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),            // 22: dona.v1.Plan
+	(*SyncSource)(nil),         // 7: state.v1.SyncSource
+	(*Crashes)(nil),            // 8: state.v1.Crashes
+	(*Crash)(nil),              // 9: state.v1.Crash
+	(*FlagState)(nil),          // 10: state.v1.FlagState
+	(*Weights)(nil),            // 11: state.v1.Weights
+	(*Quarantine)(nil),         // 12: state.v1.Quarantine
+	(*QuarantinedVariant)(nil), // 13: state.v1.QuarantinedVariant
+	(*Policy)(nil),             // 14: state.v1.Policy
+	(*PlanState)(nil),          // 15: state.v1.PlanState
+	(*Planning)(nil),           // 16: state.v1.Planning
+	nil,                        // 17: state.v1.EndpointState.LabelsEntry
+	(v1.Reason)(0),             // 18: dona.v1.Reason
+	(*v1.Endpoint)(nil),        // 19: dona.v1.Endpoint
+	(*v1.FlagRule)(nil),        // 20: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),   // 21: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),   // 22: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),            // 23: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	5,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	4,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	17, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	18, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	16, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	8,  // 5: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	19, // 6: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	20, // 7: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	12, // 8: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	21, // 9: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	22, // 10: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	18, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	19, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	17, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	9,  // 5: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	20, // 6: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	21, // 7: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	13, // 8: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	22, // 9: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	23, // 10: state.v1.PlanState.plan:type_name -> dona.v1.Plan
 	11, // [11:11] is the sub-list for method output_type
 	11, // [11:11] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
@@ -1238,7 +1315,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

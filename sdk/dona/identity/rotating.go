@@ -17,6 +17,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
 )
 
 const (
@@ -34,6 +36,7 @@ type Config struct {
 
 	// Token returns a token when one is needed: at the first start, and when the SVID
 	// has run out because no host could renew it. nil: there has to be an SVID in Dir.
+	// A Kubernetes service account token is needed for every renewal, so reread its file.
 	Token func(ctx context.Context) (string, error)
 
 	// Dir keeps the SVID in a folder, for the next start and for other programs; empty:
@@ -240,6 +243,9 @@ func jitter(d time.Duration) time.Duration {
 // that has ended, or is about to.
 func (r *Rotating) rotate(ctx context.Context) error {
 	s := r.now.Load()
+	if serviceaccount.Issued(s.X509.Certificates[0]) && r.config.Token != nil {
+		return r.bootstrap(ctx)
+	}
 	left := time.Until(s.Expires())
 	var err error
 	if left > 0 {

@@ -53,7 +53,7 @@ type identityFlags struct{ service, path string }
 
 func (i *identityFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&i.service, "service", "", "service name of the identity")
-	cmd.Flags().StringVar(&i.path, "path", "", "path of a non-service identity: ENV/worker/ID, ENV/checker/ID, admin/NAME or host/ID")
+	cmd.Flags().StringVar(&i.path, "path", "", "path of a non-service identity: ENV/worker/ID, ENV/checker/ID, admin/NAME, controller/NAME or host/ID")
 }
 
 func (i *identityFlags) check() error {
@@ -136,7 +136,7 @@ type tokenFlags struct{ text, file, bootstrap, caFile string }
 func (f *tokenFlags) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
 	fl.StringVar(&f.text, "token", "", "bootstrap token (default $DONA_TOKEN); visible to other users in the process list")
-	fl.StringVar(&f.file, "token-file", "", "file containing the bootstrap token; re-read on each use")
+	fl.StringVar(&f.file, "token-file", "", "file containing a bootstrap or Kubernetes service account token; re-read on each use")
 	fl.StringVar(&f.bootstrap, "bootstrap", "", "address of the host's bootstrap listener (default $DONA_BOOTSTRAP, else "+defaultBootstrap+")")
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // nonWorkloadPath matches the SPIFFE ID paths of Dodona's other roles.
-var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|[^/]+/(worker|checker))/[^/]+$`)
+var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|controller|[^/]+/(worker|checker))/[^/]+$`)
 
 // workloadOptions configure the SDK client of a long-running command.
 type workloadOptions struct {

@@ -96,6 +96,9 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	if receiver == "Declarative" {
 		receiver = "declarativeServer"
 	}
+	if receiver == "EndpointSync" {
+		receiver = "syncServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}

@@ -1,0 +1,100 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// syncServer serves dona.v1.EndpointSync.
+type syncServer struct {
+	donav1.UnimplementedEndpointSyncServer
+	c *ControlPlane
+}
+
+func (s *syncServer) SyncEndpoints(ctx context.Context, req *donav1.SyncEndpointsRequest) (*donav1.SyncEndpointsReply, error) {
+	if err := cmp.Or(checkChanges(req), checkProblems(req.Problems), checkSource(ctx, req.Source, req.Service)); err != nil {
+		return nil, err
+	}
+	return s.c.Plane.Sync(ctx, req)
+}
+
+func (s *syncServer) ListSyncedEndpoints(ctx context.Context, req *donav1.ListSyncedEndpointsRequest) (*donav1.ListSyncedEndpointsReply, error) {
+	if err := checkSource(ctx, req.Source, req.Service); err != nil {
+		return nil, err
+	}
+	reply := new(donav1.ListSyncedEndpointsReply)
+	return reply, s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		if req.Service == "" {
+			reply.Services, err = s.c.Plane.SyncedServices(tx, req.Source)
+		} else {
+			reply.Endpoints, err = s.c.Plane.SyncedEndpoints(tx, req.Source, req.Service)
+		}
+		return err
+	})
+}
+
+// checkSource validates and authorizes a source and an optional service.
+func checkSource(ctx context.Context, source, service string) error {
+	if err := refusal.Check("service", limits.Service(service)); err != nil && service != "" {
+		return err
+	}
+	if err := refusal.Check("source", limits.Name(source)); err != nil {
+		return err
+	}
+	return who(ctx).is(identity.Controller, "source", source)
+}
+
+func checkChanges(req *donav1.SyncEndpointsRequest) error {
+	switch n := len(req.Put) + len(req.Remove); {
+	case n > limits.SyncChanges:
+		return refusal.Field("put", "and remove have %d entries: the limit is %d", n, limits.SyncChanges)
+	case n > 0 && req.Service == "":
+		return refusal.Field("service", "is required with put or remove")
+	}
+	seen := map[string]bool{}
+	checkID := func(id string) error {
+		if seen[id] {
+			return fmt.Errorf("repeats %s", limits.Quote(id))
+		}
+		seen[id] = true
+		return limits.ID(id)
+	}
+	for i, e := range req.Put {
+		at := fmt.Sprintf("put[%d].", i)
+		if err := cmp.Or(
+			refusal.Check(at+"id", checkID(e.Id)),
+			refusal.Check(at+"address", limits.Address(e.Address)),
+			refusal.Check(at+"variant", limits.Name(e.Variant)),
+			refusal.Check(at+"region", limits.OptionalName(e.Region)),
+			refusal.Check(at+"zone", limits.OptionalName(e.Zone)),
+		); err != nil {
+			return err
+		}
+	}
+	for i, id := range req.Remove {
+		if err := refusal.Check(fmt.Sprintf("remove[%d]", i), checkID(id)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkProblems(problems []string) error {
+	if len(problems) > limits.SyncProblems {
+		return refusal.Field("problems", "has %d entries: the limit is %d", len(problems), limits.SyncProblems)
+	}
+	for i, problem := range problems {
+		if err := refusal.Check(fmt.Sprintf("problems[%d]", i), limits.Text(problem, limits.SyncProblemBytes)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
