@@ -109,6 +109,8 @@ type Options struct {
 
 	Zone *time.Location // of expiry times without an offset; nil = UTC
 	Now  time.Time      // zero = the current time
+
+	MaxEntries int // valid proxies beyond this number are rejected; 0 = MaxLines
 }
 
 // Parse reads a list in any supported encoding and layout. It skips blank lines, comments

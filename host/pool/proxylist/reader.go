@@ -237,6 +237,9 @@ func (r *Reader) admit(e Entry) error {
 	if first, again := r.first[id]; again {
 		return errors.New("duplicates " + position(first, r.isJSON))
 	}
+	if limit := r.o.MaxEntries; limit > 0 && len(r.Entries) >= limit {
+		return fmt.Errorf("exceeds the limit of %d proxies per upstream; split the list across several upstreams", limit)
+	}
 	r.first[id] = e.Line
 	return nil
 }

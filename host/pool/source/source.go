@@ -18,6 +18,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -115,7 +116,7 @@ func (r *reader) parser(now time.Time) (*proxylist.Reader, error) {
 		return nil, fmt.Errorf("source.timezone %w", err)
 	}
 	o.JSON, o.Template, o.Items, o.Fields = s.Format == poolconfig.JSON, s.Template, s.Items, s.Fields
-	o.Zone, o.Now = zone, now
+	o.Zone, o.Now, o.MaxEntries = zone, now, limits.ProxiesPerUpstream
 	return proxylist.NewReader(o)
 }
 

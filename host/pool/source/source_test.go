@@ -118,6 +118,24 @@ func TestManyRejected(t *testing.T) {
 	}
 }
 
+func TestProxiesBeyondUpstreamLimitAreRejected(t *testing.T) {
+	dir := t.TempDir()
+	var text []byte
+	for port := range 10_002 {
+		text = fmt.Appendf(text, "192.0.2.1:%d\n", port+1)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "l"), text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	list, err := newReader(poolconfig.Source{Type: poolconfig.File, Path: "l"}, dir).read(t.Context(), time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(list.Entries) != 10_000 || len(list.Rejected) != 2 || !strings.HasPrefix(list.Rejected[0].String(), "line 10001: exceeds the limit") {
+		t.Errorf("%d accepted, rejected %v", len(list.Entries), list.Rejected)
+	}
+}
+
 // server answers as the path says.
 func server(t *testing.T) *httptest.Server {
 	t.Helper()

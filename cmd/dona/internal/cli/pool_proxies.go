@@ -184,7 +184,8 @@ exit code is 1 if no line was imported. For a list with credentials, use a file 
 			if err != nil {
 				return configuration("%v", err)
 			}
-			request.Upstream, request.List = args[0], string(raw)
+			// Protobuf strings must be UTF-8. A legacy encoding usually affects only comments and place names.
+			request.Upstream, request.List = args[0], strings.ToValidUTF8(string(raw), "\ufffd")
 			if cmd.Flags().Changed("ttl") {
 				if ttl < time.Second {
 					return usage("--ttl must be at least 1s, got %s", ttl)
