@@ -574,6 +574,7 @@ type HostStatus struct {
 	Ca                 *CAStatus              `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"` // absent: this host issues no identities
 	StoreUsedBytes     uint64                 `protobuf:"varint,9,opt,name=store_used_bytes,json=storeUsedBytes,proto3" json:"store_used_bytes,omitempty"`
 	StoreCapacityBytes uint64                 `protobuf:"varint,10,opt,name=store_capacity_bytes,json=storeCapacityBytes,proto3" json:"store_capacity_bytes,omitempty"` // 0 = unlimited or unknown
+	Warnings           []string               `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // only from AdoptStore: the rollouts that resume
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -678,6 +679,13 @@ func (x *HostStatus) GetStoreCapacityBytes() uint64 {
 	return 0
 }
 
+func (x *HostStatus) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type AdoptStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -764,6 +772,7 @@ type CheckStoreReply struct {
 	Records       uint64                 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`  // read and parsed successfully
 	Chains        []*CheckedChain        `protobuf:"bytes,3,rep,name=chains,proto3" json:"chains,omitempty"`     // chains that passed verification
 	Problems      []string               `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"` // at most 100; empty if the store is valid
+	Warnings      []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"` // archive files that were not verified
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -822,6 +831,13 @@ func (x *CheckStoreReply) GetChains() []*CheckedChain {
 func (x *CheckStoreReply) GetProblems() []string {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *CheckStoreReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -932,8 +948,10 @@ func (x *BackupStoreRequest) GetArchiveOnly() bool {
 
 type BackupChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`     // at most 256 KiB
-	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // sha256:<hex> of all data; in the last chunk, which has no data
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`         // at most 256 KiB
+	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`     // sha256:<hex> of all data; in the last chunk, which has no data
+	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"` // in the last chunk: corrupt or missing archive segments
+	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"` // in the last chunk: archive files that were not verified
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -980,6 +998,20 @@ func (x *BackupChunk) GetDigest() string {
 		return x.Digest
 	}
 	return ""
+}
+
+func (x *BackupChunk) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *BackupChunk) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type CreateTokenRequest struct {
@@ -1806,7 +1838,8 @@ type PruneAuditReply struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ArchivedEntries uint64                 `protobuf:"varint,1,opt,name=archived_entries,json=archivedEntries,proto3" json:"archived_entries,omitempty"`
 	DeletedEntries  uint64                 `protobuf:"varint,2,opt,name=deleted_entries,json=deletedEntries,proto3" json:"deleted_entries,omitempty"`
-	More            bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"` // the host stopped at its time limit; repeat the call
+	More            bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`        // the host stopped at its time limit; repeat the call
+	Warnings        []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"` // with delete: files kept because the store does not list them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1860,6 +1893,13 @@ func (x *PruneAuditReply) GetMore() bool {
 		return x.More
 	}
 	return false
+}
+
+func (x *PruneAuditReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type ReadAuditFileRequest struct {
@@ -2021,7 +2061,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\"\x10\n" +
-	"\x0eGetHostRequest\"\xce\x02\n" +
+	"\x0eGetHostRequest\"\xea\x02\n" +
 	"\n" +
 	"HostStatus\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x18\n" +
@@ -2038,24 +2078,28 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x02ca\x18\b \x01(\v2\x11.dona.v1.CAStatusR\x02ca\x12(\n" +
 	"\x10store_used_bytes\x18\t \x01(\x04R\x0estoreUsedBytes\x120\n" +
 	"\x14store_capacity_bytes\x18\n" +
-	" \x01(\x04R\x12storeCapacityBytes\"+\n" +
+	" \x01(\x04R\x12storeCapacityBytes\x12\x1a\n" +
+	"\bwarnings\x18\v \x03(\tR\bwarnings\"+\n" +
 	"\x11AdoptStoreRequest\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"\x13\n" +
-	"\x11CheckStoreRequest\"\x92\x01\n" +
+	"\x11CheckStoreRequest\"\xae\x01\n" +
 	"\x0fCheckStoreReply\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\rR\bservices\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x12-\n" +
 	"\x06chains\x18\x03 \x03(\v2\x15.dona.v1.CheckedChainR\x06chains\x12\x1a\n" +
-	"\bproblems\x18\x04 \x03(\tR\bproblems\"R\n" +
+	"\bproblems\x18\x04 \x03(\tR\bproblems\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"R\n" +
 	"\fCheckedChain\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x18\n" +
 	"\aentries\x18\x02 \x01(\x04R\aentries\x12\x12\n" +
 	"\x04head\x18\x03 \x01(\tR\x04head\"7\n" +
 	"\x12BackupStoreRequest\x12!\n" +
-	"\farchive_only\x18\x01 \x01(\bR\varchiveOnly\"9\n" +
+	"\farchive_only\x18\x01 \x01(\bR\varchiveOnly\"q\n" +
 	"\vBackupChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\tR\x06digest\"w\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1a\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"w\n" +
 	"\x12CreateTokenRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1f\n" +
@@ -2119,11 +2163,12 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x121\n" +
 	"\x12older_than_seconds\x18\x02 \x01(\rH\x00R\x10olderThanSeconds\x88\x01\x01\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06deleteB\x15\n" +
-	"\x13_older_than_seconds\"y\n" +
+	"\x13_older_than_seconds\"\x95\x01\n" +
 	"\x0fPruneAuditReply\x12)\n" +
 	"\x10archived_entries\x18\x01 \x01(\x04R\x0farchivedEntries\x12'\n" +
 	"\x0fdeleted_entries\x18\x02 \x01(\x04R\x0edeletedEntries\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"X\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"X\n" +
 	"\x14ReadAuditFileRequest\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +

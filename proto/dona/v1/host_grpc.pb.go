@@ -115,7 +115,8 @@ type HostAdminClient interface {
 	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
 	// written, the host retries and raises an alarm.
 	AdoptStore(ctx context.Context, in *AdoptStoreRequest, opts ...grpc.CallOption) (*HostStatus, error)
-	// Verifies every record and audit chain and lists the problems.
+	// Verifies every record and audit chain, and this host's archive segments, and lists
+	// the problems. Corrupt or missing segments are copied from other hosts if possible.
 	//
 	// Errors: only the common ones.
 	//
@@ -510,7 +511,8 @@ type HostAdminServer interface {
 	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
 	// written, the host retries and raises an alarm.
 	AdoptStore(context.Context, *AdoptStoreRequest) (*HostStatus, error)
-	// Verifies every record and audit chain and lists the problems.
+	// Verifies every record and audit chain, and this host's archive segments, and lists
+	// the problems. Corrupt or missing segments are copied from other hosts if possible.
 	//
 	// Errors: only the common ones.
 	//
