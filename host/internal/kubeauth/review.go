@@ -64,7 +64,7 @@ func (a *apiServer) post(ctx context.Context, path string, object, reply any) er
 	if err != nil {
 		return err
 	}
-	token, err := secretfile.Read(filepath.Join(a.credentialsDir, "token"), maxBytes)
+	token, err := secretfile.ReadPublic(filepath.Join(a.credentialsDir, "token"), maxBytes) // the kubelet chooses its mode
 	if err != nil {
 		return err
 	}
