@@ -1,0 +1,67 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
+)
+
+// connect returns the controller's name and a client for each host, which last as long as
+// the process. Without an identity or a token, they use plaintext, for a --dev host.
+func connect(ctx context.Context, o *options, log *slog.Logger) (name string, hosts []donav1.EndpointSyncClient, err error) {
+	name, creds := "kubernetes", insecure.NewCredentials()
+	if o.identity != "" || o.tokenFile != "" {
+		rotating, err := enroll(ctx, o, log)
+		if err != nil {
+			return "", nil, fmt.Errorf("cannot get an SVID: %w", err)
+		}
+		svid, _ := rotating.Current()
+		if own, ok := strings.CutPrefix(svid.ID().Path(), "/controller/"); ok {
+			name = own
+		} else if o.command != "purge" {
+			return "", nil, fmt.Errorf("the identity must have the path controller/NAME, got %s", svid.ID())
+		}
+		creds = credentials.NewTLS(identity.ClientTLS(rotating))
+	}
+	reconnect := backoff.DefaultConfig
+	reconnect.MaxDelay = 3 * time.Second
+	for _, address := range o.hosts {
+		conn, err := grpc.NewClient(address,
+			grpc.WithTransportCredentials(creds),
+			grpc.WithDisableServiceConfig(),
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 10 * time.Second}),
+			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
+		)
+		if err != nil {
+			return "", nil, fmt.Errorf("--host: %w", err)
+		}
+		hosts = append(hosts, donav1.NewEndpointSyncClient(conn))
+	}
+	return cmp.Or(o.name, name), hosts, nil
+}
+
+// enroll waits for a host until ctx ends.
+func enroll(ctx context.Context, o *options, log *slog.Logger) (*identity.Rotating, error) {
+	config := identity.Config{Hosts: strings.Join(o.hosts, ","), Bootstrap: o.bootstrap, CAFile: o.caFile, Dir: o.identity, Log: log}
+	if o.tokenFile != "" {
+		config.Token = func(context.Context) (string, error) {
+			token, err := textfile.Read(o.tokenFile)
+			return textfile.Trim(string(token)), err
+		}
+	}
+	return identity.NewRotating(ctx, config)
+}

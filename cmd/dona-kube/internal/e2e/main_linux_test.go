@@ -1,0 +1,167 @@
+// Package e2e tests the Helm chart and the programs against a real Kubernetes control
+// plane, in private network and PID namespaces.
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+const (
+	repository = "../../../.."
+	patience   = 3 * time.Minute // client-go backs off for up to a minute
+)
+
+var (
+	programs   = os.Getenv("E2E_PROGRAMS") // set only inside the namespaces
+	skipReason string
+
+	unshareFlags = strings.Fields("--map-root-user --net --pid --mount-proc --kill-child")
+)
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if programs == "" {
+		skipReason = missingPrerequisite()
+	}
+	if programs != "" || skipReason != "" {
+		os.Exit(m.Run())
+	}
+	if err := rerunIsolated(); err != nil {
+		fmt.Println(err)
+		os.Exit(1)
+	}
+}
+
+func missingPrerequisite() string {
+	if testing.Short() {
+		return "long test"
+	}
+	for _, tool := range strings.Fields("etcd helm ip kube-apiserver kube-controller-manager mount redis-server unshare") {
+		if _, err := exec.LookPath(tool); err != nil {
+			return "missing tool: " + tool
+		}
+	}
+	if exec.Command("unshare", append(unshareFlags, "true")...).Run() != nil {
+		return "missing tool: unshare (user namespaces are disabled)"
+	}
+	return ""
+}
+
+// rerunIsolated builds the programs first, because that may need the network.
+func rerunIsolated() error {
+	dir, err := os.MkdirTemp("", "dona-kube")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	for _, cmd := range []*exec.Cmd{
+		exec.Command("go", "-C", repository, "build", "-ldflags=-s -w", "-o", dir, "./cmd/dona", "./cmd/dona-host"),
+		exec.Command("go", "build", "-ldflags=-s -w", "-o", dir, "../.."),
+		exec.Command("unshare", append(unshareFlags, os.Args...)...),
+	} {
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "E2E_PROGRAMS="+dir), os.Stdout, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return fmt.Errorf("%s: %w", cmd.Args[0], err)
+		}
+	}
+	return nil
+}
+
+// A sandbox runs programs in a temporary directory, without the user's environment.
+type sandbox struct {
+	testing.TB
+	dir string
+	env []string
+}
+
+func newSandbox(t testing.TB) *sandbox {
+	if skipReason != "" {
+		t.Skip(skipReason)
+	}
+	s := &sandbox{TB: t, dir: t.TempDir()}
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	t.Setenv("NO_PROXY", "*")
+	s.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
+	return s
+}
+
+func (s *sandbox) check(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *sandbox) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s *sandbox) write(name, content string) {
+	s.check(os.MkdirAll(filepath.Dir(s.path(name)), 0o755))
+	s.check(os.WriteFile(s.path(name), []byte(content), 0o640))
+}
+
+func (s *sandbox) command(args ...string) *exec.Cmd {
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Dir, cmd.Env = s.dir, s.env
+	return cmd
+}
+
+func (s *sandbox) run(line string) string {
+	s.Helper()
+	out, err := s.command(strings.Fields(line)...).CombinedOutput()
+	if err != nil {
+		s.Fatalf("%s: %v\n%s", line, err, out)
+	}
+	return string(out)
+}
+
+// awaitOutput repeats a command until it prints want.
+func (s *sandbox) awaitOutput(line, want string) {
+	s.Helper()
+	s.await(line+" to print "+want, func() (bool, any) {
+		out, _ := s.command(strings.Fields(line)...).CombinedOutput()
+		return strings.Contains(string(out), want), string(out)
+	})
+}
+
+// await polls a condition, which also returns what it saw.
+func (s *sandbox) await(what string, condition func() (bool, any)) {
+	s.Helper()
+	for begin := time.Now(); ; time.Sleep(min(50*time.Millisecond+time.Since(begin)/10, time.Second)) {
+		if ok, saw := condition(); ok {
+			return
+		} else if time.Since(begin) > patience {
+			s.Fatalf("timed out waiting for %s; last saw: %v", what, saw)
+		}
+	}
+}
+
+type process struct{ *exec.Cmd }
+
+func (s *sandbox) start(name string, args ...string) process {
+	log, err := os.CreateTemp(s.dir, name+"-*.log")
+	s.check(err)
+	defer func() { _ = log.Close() }()
+	p := process{s.command(args...)}
+	p.Stdout, p.Stderr = log, log
+	s.check(p.Start())
+	s.Cleanup(func() {
+		p.stop(os.Kill)
+		if text, _ := os.ReadFile(log.Name()); s.Failed() {
+			s.Logf("log of %s:\n%s", name, text[max(0, len(text)-2000):])
+		}
+	})
+	return p
+}
+
+func (p process) stop(signal os.Signal) (exitCode int) {
+	_ = p.Process.Signal(signal) // it may have exited
+	_ = p.Wait()
+	return p.ProcessState.ExitCode()
+}

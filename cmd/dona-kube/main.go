@@ -1,0 +1,109 @@
+// Command dona-kube syncs the pods of opted-in Kubernetes Services to Dodona hosts. It is
+// a separate module, so that neither the host nor the SDK depends on client-go.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/klog/v2"
+
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
+	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
+)
+
+func main() {
+	o, err := parseOptions(os.Args[1:])
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "dona-kube: %v (see dona-kube --help)\n", err)
+		os.Exit(2)
+	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	klog.SetSlogLogger(log)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	switch o.command {
+	case "help":
+		fmt.Print(o.usage)
+	case "version":
+		fmt.Println("dona-kube " + buildinfo.Version())
+	case "purge":
+		err = purge(ctx, o, log)
+	default:
+		if err = run(ctx, o, log); ctx.Err() != nil {
+			return
+		}
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "dona-kube:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o *options, log *slog.Logger) error {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = o.kubeconfig
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, new(clientcmd.ConfigOverrides)).ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		return errors.New("no Kubernetes cluster is configured; set --kubeconfig, or run in a pod with a service account token")
+	} else if err != nil {
+		return fmt.Errorf("kubeconfig: %w", err)
+	}
+	config.UserAgent = "dona-kube/" + buildinfo.Version()
+	publisher := &publish.Publisher{Log: log}
+	if o.listen != "" { // before enrollment, which waits for a host
+		server, err := serveProbes(o.listen, publisher.Ready)
+		if err != nil {
+			return fmt.Errorf("--listen: %w", err)
+		}
+		defer func() { _ = server.Close() }()
+	}
+	if publisher.Name, publisher.Hosts, err = connect(ctx, o, log); err != nil {
+		return err
+	}
+	log.Info("starting", "version", buildinfo.Version(), "name", publisher.Name, "api_server", config.Host, "bindings", len(o.bindings))
+	index := discovery.NewIndex(o.bindings, o.variantLabel)
+	ctx, stop := context.WithCancelCause(ctx)
+	go func() { stop(index.Watch(ctx, config)) }()
+	publisher.Run(ctx, index)
+	return context.Cause(ctx)
+}
+
+func purge(ctx context.Context, o *options, log *slog.Logger) error {
+	name, hosts, err := connect(ctx, o, log)
+	if err != nil {
+		return err
+	}
+	removed, err := (&publish.Publisher{Name: name, Hosts: hosts, Log: log}).Purge(ctx)
+	if err == nil {
+		fmt.Printf("removed %d endpoints of controller %s\n", removed, name)
+	}
+	return err
+}
+
+func serveProbes(address string, ready func() bool) (*http.Server, error) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if !ready() {
+			http.Error(w, "endpoints are not in sync; see the log", http.StatusServiceUnavailable)
+		}
+	})
+	server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second}
+	go func() { _ = server.Serve(listener) }()
+	return server, nil
+}

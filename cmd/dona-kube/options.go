@@ -1,0 +1,97 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/host/limits"
+)
+
+const usage = `Sync the pods of Kubernetes Services with the label dodona/service to Dodona.
+
+Usage:
+  dona-kube --bind NAMESPACE/SERVICE [flags]   run the controller
+  dona-kube purge [flags]                      remove the endpoints of a stopped controller
+  dona-kube version
+
+Flags:
+`
+
+type options struct {
+	command, usage string
+
+	hosts                                  []string
+	bootstrap, caFile, tokenFile, identity string
+	name                                   string
+
+	kubeconfig, variantLabel, listen string
+	bindings                         discovery.Bindings
+}
+
+func parseOptions(args []string) (o *options, err error) {
+	o = new(options)
+	flags := pflag.NewFlagSet("dona-kube", pflag.ContinueOnError)
+	bind := flags.StringSlice("bind", nil, "allow a namespace to provide a service's endpoints, as `NAMESPACE/SERVICE`; repeatable")
+	hosts := flags.String("host", cmp.Or(os.Getenv("DONA_HOST"), "127.0.0.1:7600"), "gRPC addresses of the hosts, comma-separated ($DONA_HOST)")
+	flags.StringVar(&o.bootstrap, "bootstrap", cmp.Or(os.Getenv("DONA_BOOTSTRAP"), "127.0.0.1:7601"), "address of the bootstrap listener ($DONA_BOOTSTRAP)")
+	flags.StringVar(&o.caFile, "ca-file", os.Getenv("DONA_CA_FILE"), "trust bundle that verifies the bootstrap listener ($DONA_CA_FILE)")
+	flags.StringVar(&o.tokenFile, "token-file", "", "service account token or bootstrap token to enroll with")
+	flags.StringVar(&o.identity, "identity", os.Getenv("DONA_IDENTITY"), "directory of an SVID to use and renew ($DONA_IDENTITY)")
+	flags.StringVar(&o.name, "name", "", "owner of the endpoints (default: NAME of the identity controller/NAME, else kubernetes)")
+	flags.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, ~/.kube/config, then the pod's service account)")
+	flags.StringVar(&o.variantLabel, "variant-label", "dodona/variant", "pod label that contains the variant")
+	flags.StringVar(&o.listen, "listen", "", "address for /healthz and /readyz")
+	help := flags.BoolP("help", "h", false, "show this help")
+	version := flags.Bool("version", false, "show the version")
+	if err := flags.Parse(args); err != nil {
+		return nil, err
+	}
+	switch o.command = strings.Join(flags.Args(), " "); {
+	case *help || o.command == "help":
+		return &options{command: "help", usage: usage + flags.FlagUsages()}, nil
+	case *version || o.command == "version":
+		return &options{command: "version"}, nil
+	case o.command != "" && o.command != "purge":
+		return nil, fmt.Errorf("unknown command %s", limits.Quote(o.command))
+	}
+	for address := range strings.SplitSeq(*hosts, ",") {
+		o.hosts = append(o.hosts, strings.TrimSpace(address))
+	}
+	if o.bindings, err = discovery.ParseBindings(*bind); err != nil {
+		return nil, fmt.Errorf("--bind %w", err)
+	}
+	return o, o.check()
+}
+
+func (o *options) check() error {
+	for _, address := range o.hosts {
+		if err := limits.Address(address); err != nil {
+			return fmt.Errorf("--host %w", err)
+		}
+	}
+	if err := limits.Address(o.bootstrap); err != nil {
+		return fmt.Errorf("--bootstrap %w", err)
+	}
+	if err := limits.OptionalName(o.name); err != nil {
+		return fmt.Errorf("--name %w", err)
+	}
+	switch {
+	case len(validation.IsQualifiedName(o.variantLabel)) > 0:
+		return fmt.Errorf("--variant-label must be a label key, got %s", limits.QuoteOrEmpty(o.variantLabel))
+	case o.tokenFile != "" && o.caFile == "":
+		return errors.New("--token-file requires --ca-file, so that the token is sent only to a verified host")
+	case o.command == "purge" && len(o.bindings) > 0:
+		return errors.New("purge removes the endpoints of all services and does not accept --bind")
+	// Otherwise a bare dona-kube in an admin's shell would empty the real controller's services.
+	case o.command == "" && len(o.bindings) == 0 && o.tokenFile == "":
+		return errors.New("--bind is required")
+	}
+	return nil
+}
