@@ -19,6 +19,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
+KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores.
@@ -80,6 +81,11 @@ test: ## run the quick tests; requires only Go and make
 test-long: tools ## run the quick and the long tests; PKGS selects packages
 	@.ci/test $@ -timeout 30m $(TESTFLAGS) $(or $(PKGS),./...)
 
+.PHONY: test-kubernetes
+test-kubernetes: ## test dona-kube and the Helm chart against a real API server
+	@.ci/install $(KUBE_TOOLS) || [ -z "$${CI:-}" ]
+	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 20m ./...
+
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(call except,./proto/... $(PROGRAM_PKGS)))
@@ -119,6 +125,11 @@ bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
 	@.ci/install haproxy squid
 	cd examples/bench && $(GO) run . -job gateway -write ../../docs/performance.md
 
+.PHONY: bench-kubernetes
+bench-kubernetes: ## benchmark dona-kube with 500 and 5,000 pods
+	@.ci/install $(KUBE_TOOLS)
+	$(GO) -C cmd/dona-kube test -v -run '^$$' -bench . -benchtime 1x ./internal/e2e
+
 .PHONY: cover
 cover: tools ## report test coverage by package
 	@.ci/test $@ -timeout 30m -coverprofile=$(CACHE)/cover.out $(TESTFLAGS) $(call except,./proto/...)
@@ -132,6 +143,7 @@ lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
+	lint=$$($(TOOL) -n golangci-lint) && cd cmd/dona-kube && "$$lint" run ./...
 
 TYPECHECK = $(GO) -C .ci/tools run ./typecheck '$(CURDIR)'
 
