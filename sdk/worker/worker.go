@@ -133,6 +133,9 @@ func (w *Worker) watchState(ctx context.Context) {
 		state, next := w.stateAt(now)
 		if state != last {
 			w.config.Log.Info("worker state changed", "state", state, "was", last)
+			if last == Serving && state > Serving {
+				w.config.Log.Warn("snapshot expired; rejecting new requests until a host and its store are available")
+			}
 			last = state
 			if w.config.OnState != nil {
 				w.config.OnState(state)

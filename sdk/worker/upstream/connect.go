@@ -98,8 +98,8 @@ func answerError(err error) error {
 func statusError(code int) *Error {
 	e := &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, Status: code}
 	switch code {
-	case http.StatusProxyAuthRequired:
-		e.Class, e.Err = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, errors.New("the proxy rejected the credentials with status 407")
+	case http.StatusProxyAuthRequired, http.StatusUnauthorized: // tinyproxy sends the latter
+		e.Class, e.Err = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, fmt.Errorf("the proxy rejected the credentials with status %d", code)
 		return e
 	case http.StatusNotFound, http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		e.Target = true

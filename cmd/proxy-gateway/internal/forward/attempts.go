@@ -27,6 +27,8 @@ type attempts struct {
 	failures []outlier.Failure
 	trial    outlier.Trial
 	last     *refusal // the response if no further attempt succeeds
+
+	abandoned bool // the client gave up, and the current attempt has been reported
 }
 
 // shortage is why a pick returned no proxy.
@@ -129,7 +131,11 @@ func (c *client) connect(lease Lease) *way {
 func (c *client) openFailed(w *way, err error) bool {
 	c.last = notConnected(err)
 	var e *upstream.Error
-	if !errors.As(err, &e) || e.Class == controlplanev1.ErrorClass_ERROR_CLASS_CANCELED {
+	if !errors.As(err, &e) {
+		return false
+	}
+	if e.Class == controlplanev1.ErrorClass_ERROR_CLASS_CANCELED {
+		c.openAbandoned(w, e.Stage)
 		return false
 	}
 	cause := outlier.Unknown
@@ -158,9 +164,13 @@ func (c *client) failingStatus(w *way) (outlier.Cause, bool) {
 	case http.StatusServiceUnavailable:
 		failed = c.p.Get("Retry-After") == nil
 	case http.StatusInternalServerError: // tinyproxy's status when it cannot connect
-		failed = bytes.HasPrefix(c.p.Get("Server"), []byte("tinyproxy"))
+		failed = c.fromTinyproxy()
 	}
 	return outlier.Unknown, failed && w.absolute // inside a tunnel, only the target responds
+}
+
+func (c *client) fromTinyproxy() bool {
+	return bytes.HasPrefix(c.p.Get("Server"), []byte("tinyproxy"))
 }
 
 func (c *client) outcome(w *way, stage controlplanev1.Outcome_Stage, class controlplanev1.ErrorClass, status int) worker.Outcome {

@@ -294,3 +294,27 @@ func TestNoHealthyProxy(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestHungProxyIsEjectedWhenClientsTimeOutFirst(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	for name, text := range map[string]string{"GET": getShop, "CONNECT": connectShop} {
+		t.Run(name, func(t *testing.T) {
+			hung := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }})
+			r := through(t, hung, proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: (&mock{}).serve}))
+			r.turn = &atomic.Int64{}
+			g := start(t, func(o *forward.Options) { o.Limits.Response, o.Dialer.HandshakeTimeout = time.Hour, 0 }, r)
+			for sent := 0; g.Ejected() == 0; sent++ {
+				if sent == 30 {
+					t.Fatalf("not ejected; reported %v", g.seen())
+				}
+				conn := g.dial()
+				_ = conn.SetDeadline(time.Now().Add(1500 * time.Millisecond))
+				_, _ = io.WriteString(conn, text)
+				_, _ = conn.Read(make([]byte, 1024))
+				_ = conn.Close()
+			}
+		})
+	}
+}

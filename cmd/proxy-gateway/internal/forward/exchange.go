@@ -243,7 +243,12 @@ func (c *client) informed(w *way, r *wire.Reader, up *upload) error {
 		w.conn.together(c.s.Limits.Continue)
 	}
 	for answers := 0; answers < maxInformational; {
-		err := r.ReadResponse(&c.p, c.q.Method)
+		var err error
+		if answers == 0 && up == buffered && w.lease != nil {
+			err = c.readFirstResponse(w, r)
+		} else {
+			err = r.ReadResponse(&c.p, c.q.Method)
+		}
 		switch {
 		case err == nil && (!c.p.Informational() || c.p.Status == http.StatusSwitchingProtocols):
 			return nil

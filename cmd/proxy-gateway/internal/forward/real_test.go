@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/host/loopback"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -131,5 +132,19 @@ func TestRealProxies(t *testing.T) {
 				t.Fail()
 			}
 		})
+	}
+}
+
+func TestTinyproxyLoginFailureIsRetried(t *testing.T) {
+	via := upstream.Proxy{Protocol: httpProxy, Host: "127.0.0.1", Port: startProgram(t, "tinyproxy", "-d -c FILE", tinyproxyConfig), Username: "user", Password: "wrong"}
+	p := startMocks(t, 1, func(_ *forward.Options, r *rule) {
+		r.proxies = append(r.proxies, &proxy{id: "tinyproxy", at: via, capacity: 10})
+	})
+	if got := p.repeat(12, getShop); got[""] > 0 || p.Ejected() != 1 {
+		t.Errorf("responses %v, %d ejected", got, p.Ejected())
+	}
+	p.mocks[0].fault.Store(401)
+	if got := p.do(getShop); got.status != 401 {
+		t.Errorf("a target's 401 became %+v", got)
 	}
 }

@@ -22,7 +22,7 @@ func (c *client) attempt(w *way, r *wire.Reader) (up *upload, no *refusal, next 
 			c.settle(nil)
 			return up, &refusal{silent: true, close: true}, nil
 		}
-	case c.p.Status == http.StatusProxyAuthRequired:
+	case c.p.Status == http.StatusProxyAuthRequired, c.p.Status == http.StatusUnauthorized && w.absolute && c.fromTinyproxy():
 		// It may be the target's, so it does not prove that a POST was not delivered.
 		no = &refusal{status: http.StatusBadGateway, token: "proxy_configuration_error", why: "the upstream proxy rejected the gateway's credentials"}
 		class, status = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, c.p.Status
@@ -37,6 +37,9 @@ func (c *client) attempt(w *way, r *wire.Reader) (up *upload, no *refusal, next 
 	}
 	if class == 0 || w.lease == nil {
 		c.settle(w)
+		return up, no, nil
+	}
+	if c.abandoned {
 		return up, no, nil
 	}
 	if w.reused && class == controlplanev1.ErrorClass_ERROR_CLASS_RESET && len(r.Buffered()) == 0 {
