@@ -438,7 +438,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"-max-in-flight", "257"}, nil, startup.ExitUsage, "between 1 and 256"},
 		{[]string{"-nope"}, nil, startup.ExitUsage, "-help"},
 		{[]string{"-control-plane", "127.0.0.1:1", "-checker-id", "c", "-instance-id", "i"}, nil, startup.ExitConfig, "checkerTLS"},
-		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=1"}, startup.ExitUsage, "true or false"},
+		{nil, []string{"PROXY_POOL_AUTO_IDENTITY=maybe"}, startup.ExitUsage, "true or false"},
 		{[]string{"-help"}, nil, startup.ExitOK, ""},
 	} {
 		var stdout, stderr bytes.Buffer

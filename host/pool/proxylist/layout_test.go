@@ -104,6 +104,7 @@ func TestConfiguredLayouts(t *testing.T) {
 		{Options{Template: "host:port:user:pass:label.country"}, "h:80:al:p:w:DE", `h:80 "al" "p:w" map[country:DE]`},
 		{Options{Template: "host:port:user:pass:expires"}, "h:80:al:pw:2026-02-01 10:00:00", `h:80 "al" "pw" 2026-02-01T10:00:00Z`},
 		{Options{Template: "host,port,_,user,pass"}, "ip,port,city,a,b\n192.0.2.1,80,\"a,b\",al,s3cret\nh,1", login + "; line 3: " + errTemplate.Error()},
+		{Options{}, "IP,Port,Auth\n192.0.2.1,80,al:s3cret", login},
 		{Options{Template: `host\t_`}, "192.0.2.1:80\tUS", bare},
 		{Options{Fields: map[string]string{"host": "Adresse", "username": "Benutzer", "password": "Kennwort", "expires": "_"}},
 			"Adresse;Port;Benutzer;Kennwort;Expires\n192.0.2.1;80;al;s3cret;1.2.2030", login},

@@ -97,6 +97,10 @@ func detectFields(named map[string]string) record {
 			}
 		}
 	}
+	login := cmp.Or(named["auth"], named["proxyauth"], named["credentials"], named["userpass"], named["usernamepassword"])
+	if username, password, ok := strings.Cut(login, ":"); ok && rec[fieldUsername]+rec[fieldPassword] == "" {
+		rec[fieldUsername], rec[fieldPassword] = username, password
+	}
 	if kind := cmp.Or(named["proxytype"], named["type"]); protocolName.MatchString(kind) { // not "residential"
 		rec[fieldProtocol] = cmp.Or(rec[fieldProtocol], kind)
 	}

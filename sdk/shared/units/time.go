@@ -15,10 +15,11 @@ var (
 	unixTime  = regexp.MustCompile(`^(?:(\d{9,11})|(\d{12,13}))(?:\.\d+)?$`)
 	yearFirst = regexp.MustCompile(`^(\d{4})[-/.](\d\d?)[-/.](\d\d?)T?`)
 	yearLast  = regexp.MustCompile(`^\d\d?[-/.]\d\d?[-/.]\d\d`)
+	dotted    = regexp.MustCompile(`^(\d\d?)\.(\d\d?)\.(\d{4})\b`) // always day first
 	utcSuffix = strings.NewReplacer(" UTC", "Z", " GMT", "Z", " +", "+", " -", "-")
 )
 
-// Time accepts Unix seconds or milliseconds, and dates that start with the year or name
+// Time accepts Unix seconds or milliseconds, DD.MM.YYYY, and dates that start with the year or name
 // the month, with an optional time and UTC offset. A value without an offset is in
 // zone, or in UTC if zone is nil. A date alone is the start of that day.
 func Time(s string, zone *time.Location) (time.Time, error) {
@@ -30,7 +31,7 @@ func Time(s string, zone *time.Location) (time.Time, error) {
 		}
 		return time.UnixMilli(n).UTC(), nil
 	}
-	if yearLast.MatchString(s) {
+	if s = dotted.ReplaceAllString(s, "$3-$2-$1"); yearLast.MatchString(s) {
 		return time.Time{}, errors.New("must start with the year, as in 2026-06-01, because the order of day and month is ambiguous")
 	}
 	s = utcSuffix.Replace(strings.Join(strings.Fields(yearFirst.ReplaceAllString(s, "$1-$2-$3 ")), " "))
