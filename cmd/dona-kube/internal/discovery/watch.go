@@ -2,24 +2,18 @@ package discovery
 
 import (
 	"context"
+	"net/http"
 	"sync"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
-)
-
-const (
-	probeInterval = 5 * time.Second
-	probeTimeout  = 15 * time.Second
 )
 
 var (
@@ -31,6 +25,12 @@ var (
 // Watch keeps the index current until ctx ends. It fails only if config is invalid. Of
 // pods and nodes, it requests only the metadata.
 func (x *Index) Watch(ctx context.Context, config *rest.Config) error {
+	prober, err := metadata.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	config = rest.CopyConfig(config)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{x, next} })
 	meta, err := metadata.NewForConfig(config)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (x *Index) Watch(ctx context.Context, config *rest.Config) error {
 		synced = append(synced, informer.HasSynced)
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
-	running.Go(func() { x.probe(ctx, meta) })
+	running.Go(func() { x.probe(ctx, prober) })
 	if cache.WaitForCacheSync(ctx.Done(), synced...) {
 		x.update(func() { x.synced = true })
 	}
@@ -120,28 +120,4 @@ func handler[T any](x *Index, changed func(from, to *T)) cache.ResourceEventHand
 		UpdateFunc: update,
 		DeleteFunc: func(old any) { update(old, nil) },
 	}
-}
-
-// probe detects an unreachable API server or a missing permission, which informers only retry.
-func (x *Index) probe(ctx context.Context, client metadata.Interface) {
-	for {
-		err := listOneOfEach(ctx, client)
-		x.update(func() { x.apiError = err })
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(probeInterval):
-		}
-	}
-}
-
-func listOneOfEach(ctx context.Context, client metadata.Interface) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	for _, resource := range []schema.GroupVersionResource{sliceResource, podResource, nodeResource} {
-		if _, err := client.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -204,6 +204,7 @@ func (s *shop) testUpgrade() {
 
 func (s *shop) testAPIServerOutage() {
 	token := s.token(s.pods[0].Pod, "dodona")
+	s.manager.stop(os.Kill) // no longer needed
 	s.apiServer.stop(os.Kill)
 	s.expectEnrollment(token, "--out late", "cannot verify tokens")
 	s.awaitAlarms("cannot read from the Kubernetes API server")

@@ -163,7 +163,7 @@ func (c *cluster) setReady(p *corev1.Pod, ready corev1.ConditionStatus) {
 
 // startContainer runs a container's command with its volumes at their real paths. The
 // containers of a pod share /etc, /run and /var, in a private mount namespace.
-func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, extraArgs ...string) process {
+func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, overrides ...string) process {
 	c.write(p.Name+"/etc/hosts", hostIPs[0]+" dodona.dodona.svc\n"+hostIPs[1]+" dodona.dodona.svc\n")
 	c.write(p.Name+"/etc/nsswitch.conf", "hosts: files\n")
 	for _, mount := range container.VolumeMounts {
@@ -178,7 +178,12 @@ func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, extr
 	for _, e := range container.Env {
 		args = append(args, e.Name+"="+e.Value)
 	}
-	return c.start(p.Name+"-"+container.Name, slices.Concat(args, container.Command, container.Args, extraArgs)...)
+	args = slices.Concat(args, container.Command, container.Args)
+	for _, flag := range overrides {
+		name, _, _ := strings.Cut(flag, "=")
+		args = append(slices.DeleteFunc(args, func(arg string) bool { return strings.HasPrefix(arg, name+"=") }), flag)
+	}
+	return c.start(p.Name+"-"+container.Name, args...)
 }
 
 func (c *cluster) volumeFiles(p *corev1.Pod, v corev1.Volume) map[string]string {
