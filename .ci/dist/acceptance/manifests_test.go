@@ -1,0 +1,118 @@
+//go:build linux
+
+package acceptance
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// object has the fields of Kubernetes objects that affect how a container runs.
+type object struct {
+	Kind     string
+	Metadata struct{ Name string }
+	Data     map[string]string
+	Spec     struct {
+		Template             struct{ Spec podSpec }
+		VolumeClaimTemplates []object
+	}
+}
+
+type podSpec struct {
+	ServiceAccountName           string
+	AutomountServiceAccountToken bool
+	SecurityContext              struct{ RunAsUser, RunAsGroup, FSGroup int }
+	InitContainers, Containers   []container
+	Volumes                      []volume
+}
+
+type container struct {
+	Name, Image, RestartPolicy string
+	Command, Args              []string
+	Env                        []struct{ Name, Value string }
+	Ports                      []struct {
+		Name          string
+		ContainerPort int
+	}
+	VolumeMounts []struct {
+		Name, MountPath string
+		ReadOnly        bool
+	}
+	SecurityContext struct {
+		AllowPrivilegeEscalation, ReadOnlyRootFilesystem bool
+	}
+	StartupProbe, LivenessProbe, ReadinessProbe probe
+}
+
+type probe struct {
+	HTTPGet struct{ Path, Port, Scheme string }
+}
+
+type volume struct {
+	Name      string
+	EmptyDir  *struct{}
+	ConfigMap *struct{ Name string }
+	Secret    *struct {
+		SecretName  string
+		DefaultMode uint32
+	}
+	Projected           *struct{ Sources []volume }
+	ServiceAccountToken *struct{ Audience, Path string }
+}
+
+func helmTemplate(t *testing.T) runner {
+	return runner{"helm", "template", "dodona", artifact(t, "dodona-*.tgz"), "--namespace", namespace}
+}
+
+// render returns the packaged chart's objects by KIND/NAME, with decoded Secrets.
+func render(t *testing.T, args ...string) map[string]object {
+	objects := map[string]object{}
+	documents := yaml.NewDecoder(strings.NewReader(helmTemplate(t).run(t, args...)))
+	for {
+		var document any
+		err := documents.Decode(&document)
+		if errors.Is(err, io.EOF) {
+			return objects
+		}
+		check(t, err)
+		var o object
+		check(t, json.Unmarshal(toJSON(t, document), &o))
+		if o.Kind == "Secret" {
+			for key, value := range o.Data {
+				plain, err := base64.StdEncoding.DecodeString(value)
+				check(t, err)
+				o.Data[key] = string(plain)
+			}
+		}
+		objects[o.Kind+"/"+o.Metadata.Name] = o
+	}
+}
+
+func toJSON(t *testing.T, v any) []byte {
+	data, err := json.Marshal(v)
+	check(t, err)
+	return data
+}
+
+func TestChartRejectsInvalidValues(t *testing.T) {
+	for values, want := range map[string]string{
+		"host.replicas=2":               "requires redis.url",
+		"host.replica=2":                "/host/replica",
+		"redis.url=redis://a:b@redis":   "must not contain a password",
+		"gateway.enabled=true":          "gateway.config.clients",
+		"services.web.serviceAccount=a": "namespace",
+		"keys.caSecret=absent":          "cannot read tls.crt",
+		"keys.bundle=EC PRIVATE KEY":    "only certificates",
+		"services.web.namespace=" + namespace + ",services.web.serviceAccount=dodona-operator": "only one identity",
+	} {
+		if out, err := helmTemplate(t).try("--set", values); err == nil || !strings.Contains(out, want) {
+			t.Errorf("--set %s: want an error with %q, got %v: %.300s", values, want, err, out)
+		}
+	}
+}
