@@ -53,7 +53,8 @@ plugins:
 #   args       additional flags
 #   secrets    names of Secrets to mount at /etc/dona/secrets/NAME
 #   env, volumes, volumeMounts, initContainers, podAnnotations, podLabels, nodeSelector,
-#   tolerations, affinity, topologySpreadConstraints and priorityClassName, as in a pod
+#   tolerations, affinity, topologySpreadConstraints, priorityClassName and
+#   terminationGracePeriodSeconds (default 45), as in a pod
 
 host:
   replicas: 1  # more require redis.url

@@ -18,7 +18,7 @@ spec:
   serviceAccountName: {{ include "dodona.name" $root }}-{{ $component }}
   automountServiceAccountToken: {{ has $component (list "host" "controller") }}
   enableServiceLinks: false
-  terminationGracePeriodSeconds: 45
+  terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 45 }}
   securityContext: {{- toYaml $root.Values.podSecurityContext | nindent 4 }}
   {{- with $root.Values.image.pullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 4 }}
