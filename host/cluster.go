@@ -14,7 +14,7 @@ import (
 func (h *Host) newCluster() *cluster.Node {
 	return cluster.New(cluster.Options{
 		Plugins: h.pluginState.installed.Load,
-		Store:   h.store, Shared: h.shared(), Audit: h.ledger, HostID: h.id, Version: Version,
+		Store:   h.store, Shared: h.shared(), Audit: h.ledger, HostID: h.id, Version: buildVersion,
 		TrustDomain: h.config.TrustDomain, Replicas: h.config.RedisReplicas, Alarms: &h.alarms, Logger: h.log,
 	})
 }

@@ -48,9 +48,6 @@ import (
 	"github.com/dodona-project/dodona/plugins/analysis"
 )
 
-// Version of the host, as it tells plugins and operators.
-const Version = "0.1.0"
-
 const (
 	drainTime = 2 * time.Second // for streams and calls under way at a stop
 	flushTime = time.Second     // for telemetry that was not sent yet
@@ -171,7 +168,7 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 	h.cluster = h.newCluster()
 	h.watchStore()
 	h.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
-	if h.export, err = telemetry.Start(context.Background(), exported, telemetry.Host{ID: h.id, Version: Version}, h.metrics, log.Named("telemetry")); err != nil {
+	if h.export, err = telemetry.Start(context.Background(), exported, telemetry.Host{ID: h.id, Version: buildVersion}, h.metrics, log.Named("telemetry")); err != nil {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
 	}
 	defer func() {
@@ -180,7 +177,7 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 		}
 	}()
 	dataDir, _ := filepath.Abs(c.DataDir) // only for the log
-	log.Info("host", "id", h.id, "version", Version, "store", c.Store, "data_dir", dataDir, "durability", h.store.Info().Durability)
+	log.Info("host", "id", h.id, "version", buildVersion, "store", c.Store, "data_dir", dataDir, "durability", h.store.Info().Durability)
 	if err := h.ask(context.Background()); err != nil {
 		if !h.passes(err) {
 			return nil, err
@@ -268,7 +265,7 @@ func (h *Host) wire() (err error) {
 // admin is the part of the API that is about the host itself.
 func (h *Host) admin() *api.HostAdmin {
 	return &api.HostAdmin{
-		HostID: h.id, Version: Version, Store: h.store, Actions: audit.Guard(h.store), Audit: h.ledger, Sessions: h.sessions,
+		HostID: h.id, Version: buildVersion, Store: h.store, Actions: audit.Guard(h.store), Audit: h.ledger, Sessions: h.sessions,
 		Plugins: pluginAdmin{h.plugins, h}, Alarms: h.alarms.List, Stopping: h.stopping, Operate: h.storeOperations(),
 		Identities: h.issuer, Archive: h.archive,
 	}

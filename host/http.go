@@ -89,7 +89,7 @@ func (h *Host) notReady() (reasons []string) {
 func buildInfo() prometheus.Collector {
 	g := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "dona_build_info", Help: "Build information in the labels. The value is always 1.",
-		ConstLabels: prometheus.Labels{"version": Version, "go": runtime.Version()},
+		ConstLabels: prometheus.Labels{"version": buildVersion, "go": runtime.Version()},
 	})
 	g.Set(1)
 	return g

@@ -38,7 +38,7 @@ func (h *Host) newPlugins() (*plugins.Host, error) {
 		return nil, err
 	}
 	o := plugins.Options{
-		Logger: h.log.Named("plugins"), HostVersion: Version, Builtins: builtin.All(), Registerer: h.metrics,
+		Logger: h.log.Named("plugins"), HostVersion: buildVersion, Builtins: builtin.All(), Registerer: h.metrics,
 		Backoff: plugins.Backoff{Min: h.config.PluginBackoff.Min, Max: h.config.PluginBackoff.Max},
 		Plugins: settings,
 		RunDir:  h.config.PluginRunDir,

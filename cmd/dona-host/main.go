@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
@@ -112,14 +113,6 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	return exitOK
 }
 
-// programVersion is the module version, if the build has one.
-func programVersion() string {
-	if info, ok := debug.ReadBuildInfo(); ok && strings.HasPrefix(info.Main.Version, "v") {
-		return info.Main.Version
-	}
-	return host.Version
-}
-
 func badConfig(stderr io.Writer, err error) int {
 	_, _ = fmt.Fprintf(stderr, "dona-host: invalid configuration:\n%s\n", err)
 	return exitConfig
@@ -160,7 +153,7 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 		return "", nil, true, exitUsage
 	}
 	if *version {
-		_, _ = fmt.Fprintln(stdout, "dona-host", programVersion())
+		_, _ = fmt.Fprintln(stdout, "dona-host", buildinfo.VersionOr(host.Version))
 		return "", nil, true, exitOK
 	}
 	given = map[string]string{}

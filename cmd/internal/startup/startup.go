@@ -4,7 +4,6 @@
 package startup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,10 +14,10 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
+	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
@@ -93,6 +92,9 @@ func (c Command) Parse(args, environ []string, stdout io.Writer) (autoIdentity b
 		wrong = Usagef("%s must be true or false, got %.40q", identityVariable, v)
 	}
 	flags.Var((*units.BoolFlag)(&autoIdentity), "auto-identity", "")
+	if len(args) == 1 && args[0] == "version" {
+		return false, ErrVersion
+	}
 	err = flags.Parse(args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -230,9 +232,4 @@ func Ended(ctx context.Context, log *slog.Logger, err error) int {
 }
 
 // Version is the version of this program's module, as the build knows it.
-func Version() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		return cmp.Or(info.Main.Version, "unknown")
-	}
-	return "unknown"
-}
+func Version() string { return buildinfo.Version() }

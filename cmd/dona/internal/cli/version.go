@@ -1,12 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
 func (a *app) versionCommand() *cobra.Command {
@@ -15,9 +16,8 @@ func (a *app) versionCommand() *cobra.Command {
 		Short: "Show the version of this program",
 		Args:  positional(),
 		RunE: func(*cobra.Command, []string) error {
-			version, revision := "unknown", ""
+			version, revision := buildinfo.Version(), ""
 			if info, ok := debug.ReadBuildInfo(); ok {
-				version = cmp.Or(info.Main.Version, version)
 				for _, s := range info.Settings {
 					if s.Key == "vcs.revision" {
 						revision = s.Value
