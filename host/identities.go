@@ -33,7 +33,7 @@ func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
 	}
 	o.OperatorTTL, o.HostSANs, o.Revocations, o.External = c.OperatorTTL, c.SANs, h.revocations, h.identity
 	var err error
-	if o.Given, err = configuredCA(c); err != nil {
+	if o.Given, o.Next, err = configuredCAs(c); err != nil {
 		return err
 	}
 	if h.accounts != nil {
@@ -50,18 +50,25 @@ func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
 	return nil
 }
 
-// configuredCA loads identity.ca_cert, and returns nil if it is not set.
-func configuredCA(c *config.Config) (*identity.CA, error) {
-	if c.CACert == "" {
+// configuredCAs loads identity.ca_cert and identity.next_ca_cert. Each is nil if unset.
+func configuredCAs(c *config.Config) (given, next *identity.CA, err error) {
+	if given, err = loadCA(c, "identity.ca_cert", c.CACert, c.CAKey); err == nil {
+		next, err = loadCA(c, "identity.next_ca_cert", c.NextCACert, c.NextCAKey)
+	}
+	return given, next, err
+}
+
+func loadCA(c *config.Config, setting, cert, key string) (*identity.CA, error) {
+	if cert == "" {
 		return nil, nil
 	}
-	ca, err := identity.LoadCA(c.TrustDomain, c.CACert, c.CAKey)
+	ca, err := identity.LoadCA(c.TrustDomain, cert, key)
 	if err != nil {
 		var file *fs.PathError
 		if errors.As(err, &file) {
 			err = fmt.Errorf("%s: %w", file.Path, file.Err)
 		}
-		return nil, &config.Error{Problems: []config.Problem{{Where: "identity.ca_cert", Text: err.Error()}}}
+		return nil, &config.Error{Problems: []config.Problem{{Where: setting, Text: err.Error()}}}
 	}
 	return ca, nil
 }

@@ -43,11 +43,11 @@ func recoverOperator(ctx context.Context, c *config.Config, address, name string
 	if err != nil {
 		return nil, fmt.Errorf("the operator's name %w", err)
 	}
-	given, err := configuredCA(c)
+	given, next, err := configuredCAs(c)
 	if err != nil {
 		return nil, err
 	}
-	proofs, bundle, err := identity.RecoverySVIDs(id, c.DataDir, given)
+	proofs, bundle, err := identity.RecoverySVIDs(id, c.DataDir, given, next)
 	if err != nil {
 		return nil, err
 	}

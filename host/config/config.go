@@ -68,7 +68,9 @@ type Config struct {
 	SVIDMinTTL      time.Duration
 	HostKeys        bool   // makes keys for workloads that send no request
 	CACert, CAKey   string // files of the authority; empty = one of the data directory
-	BootstrapPublic bool   // the bootstrap listener may be on another address than loopback
+	NextCACert      string // the CA to rotate to
+	NextCAKey       string
+	BootstrapPublic bool // the bootstrap listener may be on another address than loopback
 
 	BootstrapTLSOnly bool          // the bootstrap listener rejects plaintext
 	OperatorTTL      time.Duration // of admin SVIDs

@@ -23,6 +23,12 @@ func identitySettings() []Setting {
 		{Key: "identity.operator_ttl", Flag: "identity-operator-ttl", Default: "168h",
 			Help: "lifetime of admin SVIDs, at most 2160h",
 			set:  duration(func(c *Config) *time.Duration { return &c.OperatorTTL }, time.Second, 2160*time.Hour)},
+		{Key: "identity.next_ca_cert", Flag: "identity-next-ca-cert", Default: "", path: true,
+			Help: "PEM certificate chain of the CA that dona svid ca prepare --existing rotates to",
+			set:  text(func(c *Config) *string { return &c.NextCACert })},
+		{Key: "identity.next_ca_key", Flag: "identity-next-ca-key", Default: "", path: true,
+			Help: "file containing that CA's PEM key",
+			set:  text(func(c *Config) *string { return &c.NextCAKey })},
 		{Key: "identity.workload_api", Flag: "identity-workload-api", Default: "false", Bool: true,
 			Help: "get the host's SVID and trust bundle from the SPIFFE Workload API at SPIFFE_ENDPOINT_SOCKET; ignored with --dev",
 			set:  boolean(func(c *Config) *bool { return &c.WorkloadAPI })},
@@ -80,6 +86,9 @@ func (c *Config) checkIdentities(where func(key string) string) (problems []Prob
 	}
 	if c.SVIDTTL < c.SVIDMinTTL {
 		add("identity.ttl", "must be at least identity.minTTL (%[2]s), got %[1]s", c.SVIDTTL, c.SVIDMinTTL)
+	}
+	if (c.NextCACert == "") != (c.NextCAKey == "") {
+		add("identity.next_ca_cert", "must be set together with identity.next_ca_key")
 	}
 	if (c.CACert == "") != (c.CAKey == "") {
 		add("identity.ca_cert", "must be set together with identity.ca_key")

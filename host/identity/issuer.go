@@ -40,6 +40,7 @@ type Options struct {
 	HostID      string
 	DataDir     string        // the authorities' files are in its folder ca
 	Given       *CA           // the authority that the configuration names; nil: one of DataDir, made at the first start
+	Next        *CA           // a configured CA to rotate to, or nil
 	TTL         time.Duration // of an SVID
 	MinTTL      time.Duration // an SVID that would have less left is refused
 	HostKeys    bool          // makes keys for workloads that send no request for a certificate
@@ -86,7 +87,7 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	if o.Revocations == nil {
 		o.Revocations = NewRevocations(o.DataDir, o.Logger)
 	}
-	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain}}
+	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain, next: o.Next}}
 	i.issued = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal, kubernetes.",
 	}, []string{"via"})

@@ -18,6 +18,7 @@ import (
 type keyDir struct {
 	path        string
 	trustDomain string
+	next        *CA // loaded along with the files, and never deleted
 }
 
 func (d keyDir) file(keyID string) string {
@@ -28,6 +29,9 @@ func (d keyDir) file(keyID string) string {
 // what is no authority, is refused.
 func (d keyDir) load() (map[string]*CA, error) {
 	all := map[string]*CA{}
+	if d.next != nil {
+		all[d.next.KeyID] = d.next
+	}
 	entries, err := os.ReadDir(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return all, nil
@@ -75,7 +79,7 @@ func (d keyDir) save(ca *CA) error {
 // remove takes away an authority that signs no more.
 func (d keyDir) remove(keyID string) error {
 	name := d.file(keyID)
-	if all, err := d.load(); err == nil && all[keyID] != nil {
+	if all, err := d.load(); err == nil && all[keyID] != nil && all[keyID] != d.next {
 		name = all[keyID].file // an operator may have chosen the name
 	}
 	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {

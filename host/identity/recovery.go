@@ -18,16 +18,18 @@ import (
 const recoveryName = "local recovery"
 
 // RecoverySVIDs signs a one-minute SVID for id with each CA whose key is in dataDir, and
-// with given unless it is nil. They prove access to those keys to the running host,
+// with each non-nil given one. They prove access to those keys to the running host,
 // which renews one into an audited SVID. The bundle verifies that host.
-func RecoverySVIDs(id ID, dataDir string, given *CA) ([]*x509svid.SVID, *x509bundle.Bundle, error) {
+func RecoverySVIDs(id ID, dataDir string, given ...*CA) ([]*x509svid.SVID, *x509bundle.Bundle, error) {
 	keys := keyDir{path: filepath.Join(dataDir, "ca"), trustDomain: id.TrustDomain}
 	cas, err := keys.load()
 	if err != nil {
 		return nil, nil, err
 	}
-	if given != nil {
-		cas[given.KeyID] = given
+	for _, ca := range given {
+		if ca != nil {
+			cas[ca.KeyID] = ca
+		}
 	}
 	spiffeID, err := spiffeid.FromString(id.String())
 	if err != nil {

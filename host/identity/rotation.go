@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -82,11 +83,11 @@ func (i *Issuer) PrepareExisting(ctx context.Context, actor string) (Authorities
 		delete(unused, id)
 	}
 	if len(unused) != 1 {
-		return Authorities{}, refusal.New(refusal.Precondition, "%s must contain exactly one .pem file with the chain and key of an unused CA, found %d", i.keys.path, len(unused))
+		return Authorities{}, refusal.New(refusal.Precondition, "%s must contain exactly one .pem file with the chain and key of an unused CA, found %d; identity.next_ca_cert also counts", i.keys.path, len(unused))
 	}
 	ca := slices.Collect(maps.Values(unused))[0]
 	if end := ca.notAfter(); end.Before(i.o.Wall().Add(i.o.TTL)) {
-		return Authorities{}, refusal.New(refusal.Precondition, "the CA in %s is valid only until %s", ca.file, end.UTC().Format(time.RFC3339))
+		return Authorities{}, refusal.New(refusal.Precondition, "the CA in %s is valid only until %s", cmp.Or(ca.file, "identity.next_ca_cert"), end.UTC().Format(time.RFC3339))
 	}
 	return i.prepare(ctx, actor, ca)
 }
