@@ -59,6 +59,10 @@ build: ## build the programs into bin/
 	@mkdir -p $(BIN)
 	$(GO) build -o $(BIN)/ ./cmd/...
 
+.PHONY: dist
+dist: ## build archives, packages, an image and the Helm chart into dist/; accepts VERSION and PLATFORMS
+	$(GO) -C .ci/dist run . -version '$(VERSION)' -platforms '$(PLATFORMS)'
+
 .PHONY: run
 run: build ## run the canary demo: one promotion and one rollback
 	@$(BIN)/dona demo
@@ -103,6 +107,13 @@ compat: ## check the API, stored data and clients against the last release
 	@.ci/install redis-server || true
 	@.ci/compat
 
+.PHONY: test-dist
+test-dist: ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
+	@.ci/install curl helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
+	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+	$(GO) -C .ci/dist test -count=1 -vet=off .
+	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -artifacts '$(CURDIR)/$(CACHE)/dist'
+
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
 	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]
@@ -142,6 +153,7 @@ lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
+	lint=$$($(TOOL) -n golangci-lint) && cd .ci/dist && "$$lint" run --disable staticcheck ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 	lint=$$($(TOOL) -n golangci-lint) && cd cmd/dona-kube && "$$lint" run ./...
 
@@ -210,5 +222,5 @@ node-plugin: ## run the conformance suite on the Node.js plugin example
 	$(GO) test -count=1 -run TestNode ./examples/plugins
 
 .PHONY: clean
-clean: ## remove bin/, .cache/ and the development store in .dona/
-	rm -rf $(BIN) $(CACHE) .dona
+clean: ## remove bin/, dist/, .cache/ and the development store in .dona/
+	rm -rf $(BIN) dist $(CACHE) .dona
