@@ -128,7 +128,8 @@ func (h *Host) sameOrigin(next http.HandlerFunc) http.HandlerFunc {
 		for _, origin := range r.Header.Values("Origin") {
 			u, err := url.Parse(origin)
 			if err != nil || u.Host == "" || r.TLS != nil && u.Scheme != "https" || !strings.EqualFold(u.Host, r.Host) && !allowed(u.Host) {
-				http.Error(w, "the Origin header "+limits.Quote(origin)+" does not match this host", http.StatusForbidden)
+				http.Error(w, "the Origin header "+limits.Quote(origin)+" does not match this host ("+limits.Quote(r.Host)+
+					"); a reverse proxy must forward Host with its port (nginx: proxy_set_header Host $http_host)", http.StatusForbidden)
 				return
 			}
 		}

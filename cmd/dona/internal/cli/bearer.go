@@ -20,6 +20,8 @@ import (
 // defaultHTTPSHost is where API tokens go; the gRPC listener requires a certificate.
 const defaultHTTPSHost = "127.0.0.1:7602"
 
+const reverseProxyAdvice = "A reverse proxy must forward gRPC over HTTP/2; in nginx, enable http2 and use grpc_pass instead of proxy_pass"
+
 var apiTokenForm = regexp.MustCompile(`^donaapi_[0-9a-f]{16}_\w+$`)
 
 // bearer sends an API token with every call.
@@ -91,6 +93,9 @@ func rejectWorkload(state tls.ConnectionState) error {
 
 // tokenAdvice explains a failed connection with an API token. The caller holds c.mu.
 func (c *connection) tokenAdvice() string {
+	if text := fmt.Sprint(c.handshake); strings.Contains(text, "no application protocol") || strings.Contains(text, "ALPN") {
+		return fmt.Sprintf("the server at %s does not offer HTTP/2. %s", c.target, reverseProxyAdvice)
+	}
 	if c.handshake != nil {
 		return fmt.Sprintf("TLS handshake with %s failed (%v); an API token requires HTTPS, the host's CA in --ca-file or DONA_CA_FILE, and an address that its certificate lists", c.target, c.handshake)
 	}

@@ -69,6 +69,10 @@ func (c *connection) refused(operation string, err error) error {
 			return failed("AWAY", "%s: %s", operation, why)
 		}
 		return failed("UNAVAILABLE", "%s; try again when the host is ready", msg)
+	case codes.Internal:
+		if strings.Contains(msg, "without sending trailers") {
+			msg += "; a change may have been applied even so. " + reverseProxyAdvice
+		}
 	case codes.Unimplemented:
 		return failed("UNIMPLEMENTED", "%s: the host at %s does not support this operation; check that this is its gRPC port and that it is not older than this CLI", operation, c.target)
 	}
