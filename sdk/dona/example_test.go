@@ -89,7 +89,7 @@ func ExampleExplain() {
 	//     v1: 1
 	//     v2: 1
 	// flag use-v2: no match: REASON_DEFAULT
-	//     unit has bucket 2027; cohort of 20 % is below 2000
+	//     unit has bucket 2027; cohort of 20 % is below 2000: no match
 	// weights: selects v1
 	//     v2 10
 	//     v1 90

@@ -158,7 +158,7 @@ func TestUnsupportedFlagsSelectNothing(t *testing.T) {
 		"from rule 1 on":    `targeting {attribute: "x" values: "p" variant: "gone"}`,
 		"prerequisites":     `prerequisites {flag: "other" values: "on"}`,
 		"segment":           `targeting {conditions {segment: "staff"} variant: "a"}`,
-		"ignore_case":       `targeting {conditions {attribute: "x" values: "P" ignore_case: true} variant: "a"}`,
+		"matching (/i)":     `targeting {conditions {attribute: "x" values: "P" ignore_case: true} variant: "a"}`,
 		"@unit":             `targeting {conditions {attribute: "@unit" values: "p"} variant: "a"}`,
 		"split":             `targeting {conditions {attribute: "x" values: "p"} split {variant: "a" weight: 1}}`,
 		"newer host":        `hash_version: 3`,

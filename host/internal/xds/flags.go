@@ -1,6 +1,7 @@
 package xds
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -177,6 +178,12 @@ func (t *flagTranslator) condition(c *donav1.Condition) (alternatives [][]header
 	return alternatives, nil
 }
 
+// featureNames describes fields in the terms of the rule syntax.
+var featureNames = map[protoreflect.Name]string{
+	"ignore_case": "case-insensitive matching (/i)", "segment": "segment(...)", "flag": "flag(...)",
+	"basis_points": "a percentage", "split": "a split", "bucketing": "by, salt or hash",
+}
+
 // onlyFields rejects any other field, so that a new kind of rule is never translated as
 // a broader one.
 func onlyFields(m proto.Message, supported ...protoreflect.Name) error {
@@ -184,7 +191,7 @@ func onlyFields(m proto.Message, supported ...protoreflect.Name) error {
 	fields := message.Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); message.Has(f) && !slices.Contains(supported, f.Name()) {
-			return fmt.Errorf("the %s setting is not supported", f.Name())
+			return fmt.Errorf("xDS cannot express %s", cmp.Or(featureNames[f.Name()], string(f.Name())))
 		}
 	}
 	if len(message.GetUnknown()) > 0 {

@@ -183,11 +183,14 @@ func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
 }
 
 func (f *flag) cohort(req *Request) string {
-	if req.Unit == "" {
-		return fmt.Sprintf("no unit; cohort of %g %%", percent(f.limit))
+	position, verdict := bucket.Bucket(req.Unit, f.key), "no match"
+	if f.limit >= bucket.Buckets || req.Unit != "" && position < f.limit {
+		verdict = "match"
 	}
-	return fmt.Sprintf("unit has bucket %d; cohort of %g %% is below %d",
-		bucket.Bucket(req.Unit, f.key), percent(f.limit), f.limit)
+	if req.Unit == "" {
+		return fmt.Sprintf("no unit; cohort of %g %%: %s", percent(f.limit), verdict)
+	}
+	return fmt.Sprintf("unit has bucket %d; cohort of %g %% is below %d: %s", position, percent(f.limit), f.limit, verdict)
 }
 
 func percent(basisPoints uint32) float64 { return float64(basisPoints) / bucket.PerPercent }

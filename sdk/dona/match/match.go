@@ -176,6 +176,10 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 	case donav1.Condition_OPERATOR_NUM_LT, donav1.Condition_OPERATOR_NUM_LE, donav1.Condition_OPERATOR_NUM_GT, donav1.Condition_OPERATOR_NUM_GE, donav1.Condition_OPERATOR_NUM_EQ:
 		n, ok := parseNumber(v)
 		if !ok {
+			if _, isVersion := semver.Parse(v); isVersion {
+				return fmt.Sprintf("is %s: %s requires a JSON number; to compare versions, use %s", quote(v), name(m.operator),
+					strings.Replace(strings.ToLower(name(m.operator)), "num", "semver", 1))
+			}
 			return fmt.Sprintf("is %s: %s requires a JSON number (18, -2.5, 1e6) within the range of a 64-bit float", quote(v), name(m.operator))
 		}
 		m.numbers = append(m.numbers, n)

@@ -57,6 +57,11 @@ func ImplicitName(encoded string) string {
 	return fmt.Sprintf("value-%.4x", sha256.Sum256([]byte(encoded)))
 }
 
+// HasHashName reports whether v has an implicit name that does not show its value.
+func HasHashName(v *donav1.FlagValue) bool {
+	return v.Variant != strings.Trim(v.Json, `"`) && v.Variant == ImplicitName(v.Json)
+}
+
 // ResolveValue interprets text as the name of one of f's variants, or else as a value.
 // The result is never nil, and is not in f.Values if the value is new.
 func ResolveValue(f *donav1.FlagRule, text string) (*donav1.FlagValue, error) {

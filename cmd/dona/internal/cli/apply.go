@@ -23,7 +23,7 @@ func (o *applyOptions) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
 	fl.StringArrayVarP(&o.paths, "file", "f", nil, "a YAML or JSON file, a directory of them, or - for stdin; may be repeated")
 	fl.BoolVar(&o.request.Prune, "prune", false, "delete the settings of these services that the files omit")
-	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace a rollout of another variant that is in progress")
+	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
 	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
 	// The shell expands -f *.yaml to further arguments.
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -101,8 +101,8 @@ func (a *app) root() *cobra.Command {
 	root.Long = `Operate a Dodona host: deployments, canary rollouts, flags, policy, status.
 
 Exit codes: 0 success, 1 operation failed, 2 invalid command line,
-3 invalid configuration, 4 safety check failed, 5 verification failed,
-130 interrupted.`
+3 invalid configuration, 4 safety check failed, 5 verification failed or
+diff found changes, 130 interrupted.`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 type explainFlags struct {
@@ -98,6 +99,11 @@ func (a *app) explain(c *connection, service, flag string, request decide.Reques
 		return failed("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
 	}
 	a.warnAboutXDS(reply.GetWarnings(), flag)
+	for _, f := range reply.GetConfig().GetFlags() {
+		if flag == "" || f.Flag == flag || flagrule.IsSegment(f) {
+			a.warnAboutDefinition(f)
+		}
+	}
 	if flag != "" {
 		explained, err := explainFlag(program, flag, request)
 		if err != nil {

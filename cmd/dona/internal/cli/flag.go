@@ -25,7 +25,7 @@ type flagEdit func(f *donav1.FlagRule, all []*donav1.FlagRule) error
 // setFlag edits a flag or segment, writes it back unless it was changed concurrently, and
 // prints and returns the result.
 func (a *app) setFlag(c *connection, service, key string, edit flagEdit, expected uint64) (*donav1.FlagRule, error) {
-	reply, err := c.flagStatus(service)
+	reply, err := c.statusIfExists(service)
 	if err != nil {
 		return nil, err
 	}
@@ -48,18 +48,26 @@ func (a *app) setFlag(c *connection, service, key string, edit flagEdit, expecte
 		}
 		return nil, err
 	}
-	if reply, err = c.flagStatus(service); err != nil {
+	if reply, err = c.statusIfExists(service); err != nil {
 		return nil, err
 	}
 	now := findFlag(reply.GetConfig().GetFlags(), key)
 	if now == nil {
 		return nil, failed("NOT_FOUND", "%s of %s was set, then deleted by a concurrent request", flagrule.Describe(key), service)
 	}
+	a.warnAboutTypo(c, reply.Config, old, now)
+	a.warnAboutDefinition(now)
 	if flagrule.Routes(now) {
 		a.warnAboutRouting(old, now, reply.Config.Endpoints)
 		a.warnAboutXDS(reply.Warnings, key)
 	}
 	return now, a.answer(now, func() []string { return a.style().Flags([]*donav1.FlagRule{now}, nil) })
+}
+
+func (a *app) warnAboutDefinition(f *donav1.FlagRule) {
+	for _, warning := range flagrule.Warnings(f) {
+		a.warnAboutFlag("%s", warning)
+	}
 }
 
 func (a *app) warnAboutRouting(old, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
@@ -89,8 +97,8 @@ func (a *app) warnAboutFlag(format string, args ...any) {
 	fmt.Fprintln(a.errOut, "dona: warning:", render.Clean(fmt.Sprintf(format, args...)))
 }
 
-// flagStatus returns nil for a service that does not exist, which its first flag creates.
-func (c *connection) flagStatus(service string) (*donav1.StatusReply, error) {
+// statusIfExists returns nil for a service that does not exist, which its first setting creates.
+func (c *connection) statusIfExists(service string) (*donav1.StatusReply, error) {
 	reply, err := c.status(service)
 	var f *failure
 	if errors.As(err, &f) && f.kind == "NOT_FOUND" {

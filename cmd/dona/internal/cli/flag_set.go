@@ -197,8 +197,8 @@ func (o *flagOptions) applyValues(f *donav1.FlagRule, all []*donav1.FlagRule) (e
 	if o.changed("match") {
 		err = cmp.Or(err, useRuleValues(f))
 	}
-	if slices.ContainsFunc([]string{"default", "value", "variant", "match", "no-match"}, o.changed) && len(o.define) == 0 {
-		pruneValues(f, all)
+	if slices.ContainsFunc([]string{"default", "no-default", "value", "variant", "match", "no-match"}, o.changed) {
+		pruneValues(f, all, o.define)
 	}
 	return err
 }

@@ -69,8 +69,9 @@ func defineValue(f *donav1.FlagRule, definition string) error {
 	return nil
 }
 
-// pruneValues drops implicitly named values that no flag uses any longer.
-func pruneValues(f *donav1.FlagRule, all []*donav1.FlagRule) {
+// pruneValues drops implicitly named values that no flag uses any longer, except those
+// that the command defines.
+func pruneValues(f *donav1.FlagRule, all []*donav1.FlagRule, definitions []string) {
 	used := []string{f.DefaultVariant, f.RolloutVariant}
 	if f.Type == donav1.FlagType_FLAG_TYPE_BOOL {
 		return
@@ -80,6 +81,10 @@ func pruneValues(f *donav1.FlagRule, all []*donav1.FlagRule) {
 		for _, share := range t.Split {
 			used = append(used, share.Variant)
 		}
+	}
+	for _, definition := range definitions {
+		name, _, _ := strings.Cut(definition, "=")
+		used = append(used, name)
 	}
 	for _, other := range all {
 		for _, c := range flagrule.AllConditions(other) {

@@ -51,6 +51,13 @@ func (a *app) policySetCommand() *cobra.Command {
 				return err
 			}
 			return a.withHost(cmd.Context(), func(c *connection) error {
+				if request.Residency != nil && !cmd.Flags().Changed("rule-id") { // the host replaces the whole rule
+					current, err := c.statusIfExists(args[0])
+					if err != nil {
+						return err
+					}
+					request.Residency.RuleId = current.GetPolicy().GetResidency().GetRuleId()
+				}
 				if _, err := call(c, "policy of "+args[0], c.control.SetServicePolicy, request); err != nil {
 					return err
 				}
@@ -59,8 +66,8 @@ func (a *app) policySetCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable; replaces the residency rule, including its --rule-id")
-	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log")
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable; replaces the current list")
+	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
 	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")

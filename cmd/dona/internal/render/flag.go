@@ -17,6 +17,7 @@ func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount
 	for _, e := range exposures {
 		seen[e.GetFlag()] += e.GetCount()
 	}
+	inRules := namesInRules(flags)
 	routing, valued, named, segments := &table{right: columns(2, 4)}, &table{right: columns(4, 6)}, &table{}, &table{}
 	routing.add("FLAG", "STATE", "ROLLOUT", "VARIANT", "SEEN", "VERSION", "TARGETING")
 	valued.add("FLAG", "TYPE", "STATE", "DEFAULT", "ROLLOUT", "VALUE", "SEEN", "VERSION", "TARGETING")
@@ -34,10 +35,11 @@ func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount
 		case flagrule.IsSegment(f):
 			segments.add(strings.TrimPrefix(key, flagrule.SegmentPrefix), version, flagRules(f))
 		default:
-			valued.add(key, flagrule.TypeName(f.Type), state, dash(f.DefaultVariant), rollout, dash(f.RolloutVariant), count, version, flagRules(f))
+			valued.add(key, flagrule.TypeName(f.Type), state, valueLabel(f, f.DefaultVariant), rollout, valueLabel(f, f.RolloutVariant), count, version, flagRules(f))
 		}
 		for _, v := range f.GetValues() {
-			if strings.Trim(v.Json, `"`) != v.Variant {
+			shown := fitsInline(v) && (v.Variant == f.DefaultVariant || v.Variant == f.RolloutVariant) && !inRules[v.Variant]
+			if !shown && strings.Trim(v.Json, `"`) != v.Variant {
 				named.add(key, Clean(v.Variant), shortValue(v.Json))
 			}
 		}
@@ -48,6 +50,29 @@ func (s Style) Flags(flags []*donav1.FlagRule, exposures []*donav1.ExposureCount
 		}
 	}
 	return lines[min(1, len(lines)):]
+}
+
+func fitsInline(v *donav1.FlagValue) bool { return len(v.Json) <= 30 && flagrule.HasHashName(v) }
+
+// valueLabel shows a short value instead of its generated name.
+func valueLabel(f *donav1.FlagRule, variant string) string {
+	for _, v := range f.Values {
+		if v.Variant == variant && fitsInline(v) {
+			return Clean(v.Json)
+		}
+	}
+	return dash(variant)
+}
+
+// namesInRules returns the variant names that the text of the rules may contain.
+func namesInRules(flags []*donav1.FlagRule) map[string]bool {
+	names := map[string]bool{}
+	for _, f := range flags {
+		for word := range strings.FieldsFuncSeq(flagRules(f), func(r rune) bool { return strings.ContainsRune(" ,;=", r) }) {
+			names[word] = true
+		}
+	}
+	return names
 }
 
 func flagRules(f *donav1.FlagRule) string {

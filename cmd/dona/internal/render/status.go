@@ -19,7 +19,7 @@ const endpointLines = 20
 // Status draws everything a host says about one service.
 func (s Style) Status(reply *donav1.StatusReply) []string {
 	c := reply.GetConfig()
-	out := []string{fmt.Sprintf("%s  version %d, %s, %s", s.Bold(Clean(c.GetService())), c.GetVersion(),
+	out := []string{fmt.Sprintf("%s  version %d, %s, %s on this host", s.Bold(Clean(c.GetService())), c.GetVersion(),
 		count(len(c.GetEndpoints()), "endpoint"), count(int(reply.GetWatchers().GetConnected()), "watcher"))}
 	section := func(lines []string) {
 		if len(lines) > 0 {
