@@ -65,6 +65,8 @@ func (s *declarativeServer) authorizeStep(ctx context.Context, req proto.Message
 		method = donav1.ControlPlane_SetIngress_FullMethodName
 	case *donav1.SetSharedServiceRequest:
 		method = donav1.ControlPlane_SetSharedService_FullMethodName
+	case *donav1.ControlRolloutRequest:
+		method = donav1.ControlPlane_ControlRollout_FullMethodName
 	case *donav1.StartRolloutRequest:
 		method = donav1.ControlPlane_StartRollout_FullMethodName
 		if err := s.control.authorizeQueries(ctx, req); err != nil {

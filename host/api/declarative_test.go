@@ -189,7 +189,8 @@ func TestApplyIsIdempotentAuditedAndPrunesOnRequest(t *testing.T) {
 		if w := g.expectUnchanged(enabled).Warnings; !strings.Contains(fmt.Sprint(w), "new-ui stays disabled") {
 			t.Errorf("warnings: %q", w)
 		}
-		if g.apply(enabled, withPrune); g.export() != enabled {
+		g.expectUnchanged(enabled, withPrune)
+		if g.apply(strings.Replace(full, "disabled: true", "disabled: false", 1)); g.export() != enabled {
 			t.Error("the flag is still disabled")
 		}
 		const retyped = "service: web\nvariant: v1\nflags:\n  new-ui:\n    type: bool\n    default: true\n"
@@ -284,10 +285,21 @@ func TestApplyRollouts(t *testing.T) {
 		if w := s.Config.Weights[0]; joined != id || s.Rollout.Id != id || w.Variant != "v2" || w.Weight != 10 || w.Salt != id || !s.Policy.HoldNewVariants {
 			t.Fatalf("during rollout %s: %v", id, s)
 		}
-		expectBlocked("v1", "rollout_active")
+		if got := g.diff(desired("v1")); got.Blocked != "rollout_active" || len(got.Changes) != 1 {
+			t.Errorf("diff of a revert: %v", got)
+		}
+		check := g.expectNoWrites()
+		if reply, err := g.rpc.Apply(ctx(t), serviceFile(desired("v1"))); !strings.Contains(fmt.Sprint(reply.GetProblems()), "--supersede") {
+			t.Errorf("a revert without supersede: %v, %v", reply, err)
+		}
+		check()
 		g.expectProblems(serviceFile(desired("v3")), "--supersede")
 
-		g.steer(donav1.ControlRolloutRequest_ACTION_ABORT)
+		reverted := g.apply(desired("v1"), &donav1.ApplyRequest{Supersede: true})
+		if state := g.status("web").Rollout.State; state != donav1.RolloutStatus_STATE_ABORTED || reverted.Blocked != "" {
+			t.Fatalf("after a revert: %v, %v", state, reverted)
+		}
+		expectBlocked("v1", "")
 		expectBlocked("v2", "aborted")
 		g.apply(desired("v2"), withRetry)
 		if steps := g.status("web").Rollout.Steps; !slices.Equal(steps, []uint32{70, 100}) {
@@ -302,7 +314,12 @@ func TestApplyRollouts(t *testing.T) {
 		g.steer(donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE)
 		expectBlocked("v2", "rolled_back")
 
-		g.apply(desired("v3"))
+		warnings := g.apply(desired("v3") + "flags: {f: {match: [targetingKey = u -> v4]}, g: {}}").Warnings
+		for _, want := range []string{"variant v3 has no endpoints", "without endpoints: v4", "write @unit"} {
+			if !strings.Contains(fmt.Sprint(warnings), want) {
+				t.Errorf("warnings %q, want %q", warnings, want)
+			}
+		}
 		g.apply(desired("v2"), &donav1.ApplyRequest{Supersede: true})
 		g.steer(donav1.ControlRolloutRequest_ACTION_PROMOTE_ALL)
 		expectBlocked("v2", "")

@@ -55,6 +55,16 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 	return status, nil
 }
 
+// AbortIn aborts a service's rollout inside tx, which must be durable. Call committed
+// after tx commits.
+func (c *Controller) AbortIn(tx store.Tx, actor, service, reason string) (committed func(), err error) {
+	after, event, err := c.operate(tx, actor, service, Abort, reason)
+	return func() {
+		c.took(service, event, after)
+		c.again()
+	}, err
+}
+
 func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason string) (*statev1.Rollout, Event, error) {
 	s, err := c.scene(tx, service)
 	if err != nil {

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -59,6 +60,10 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 	case err == nil && p.start != nil:
 		p.result.RolloutId = t.rolloutID
 		p.start.Committed()
+	case err == nil && p.abort:
+		if t.aborted(); t.deferred {
+			p.noteDeferredReturn()
+		}
 	}
 	return p.doc.report(err, "service")
 }
@@ -77,6 +82,8 @@ type transaction struct {
 	plane     *service.Plane // bound to tx
 	rejected  []rejection
 	rolloutID string
+	aborted   func() // to call after the commit
+	deferred  bool   // the abort waits for the stable variant
 }
 
 func (t *transaction) write(ctx context.Context) error {
@@ -103,7 +110,7 @@ func (t *transaction) write(ctx context.Context) error {
 	if err := t.note(t.plane.WriteFlags(t.tx, t.caller.Actor, flags), "flags"); err != nil {
 		return err
 	}
-	if err := t.note(t.startRollout(), variantKeys...); err != nil {
+	if err := t.note(t.changeRollout(), variantKeys...); err != nil {
 		return err
 	}
 	if hold != nil && (t.start == nil || len(t.rejected) == 0) {
@@ -137,7 +144,16 @@ func (t *transaction) call(ctx context.Context, request proto.Message) error {
 	return t.plane.PutRolloutTemplate(t.tx, t.doc.service, template)
 }
 
-func (t *transaction) startRollout() (err error) {
+func (t *transaction) changeRollout() (err error) {
+	if t.abort {
+		reason := cmp.Or(t.request.Reason, "the desired variant was reverted to "+t.doc.variant)
+		if t.aborted, err = t.Rollouts.AbortIn(t.tx, t.caller.Actor, t.doc.service, reason); err != nil {
+			return err
+		}
+		after, err := t.Rollouts.Outline(t.tx, t.doc.service)
+		t.deferred = after.Active
+		return err
+	}
 	if t.start == nil {
 		return nil
 	}

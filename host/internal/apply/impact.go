@@ -125,7 +125,7 @@ func previewRule(c *donav1.SettingChange, name string, old, next *donav1.Targeti
 	if rehashed && len(before) > 1 && len(after) > 1 {
 		addImpact(c, "%s reassigns all of its users, because its bucketing changes", name)
 	} else if n := moved(before, after); n > 0 {
-		addImpact(c, "%s moves %s of its users to another variant", name, formatShare(n))
+		addImpact(c, "%s moves %s of its users to a different result", name, formatShare(n))
 	}
 }
 

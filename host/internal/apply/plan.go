@@ -25,6 +25,7 @@ type plan struct {
 	prune  bool
 	steps  []step
 	start  *rollout.Prepared
+	abort  bool // the active rollout
 	result *donav1.ServiceChanges
 }
 
@@ -68,6 +69,14 @@ func (p *plan) warn(format string, args ...any) {
 	p.result.Warnings = append(p.result.Warnings, fmt.Sprintf(format, args...))
 }
 
+// warnAboutFlag reports likely mistakes in a changed flag, which may be nil.
+func (p *plan) warnAboutFlag(f *donav1.FlagRule) {
+	p.result.Warnings = append(p.result.Warnings, flagrule.Warnings(f)...)
+	if missing := slices.DeleteFunc(flagrule.Selects(f), p.base.traffic.hasEndpoints); flagrule.Routes(f) && len(missing) > 0 {
+		p.warn("flag %s routes to a variant without endpoints: %s", f.Flag, summarize(missing))
+	}
+}
+
 // change returns the planned change of a setting, or nil.
 func (p *plan) change(path string) *donav1.SettingChange {
 	for _, c := range p.result.Changes {
@@ -82,8 +91,9 @@ func (p *plan) change(path string) *donav1.SettingChange {
 // validates the references that the service will have afterwards.
 func (p *plan) resolveFlags() *spec {
 	want, final, invalid := *p.doc.spec, map[string]*donav1.FlagRule{}, map[string]bool{}
-	if !p.prune {
-		for _, f := range p.base.flags {
+	disabled := map[string]bool{}
+	for _, f := range p.base.flags {
+		if disabled[f.Flag] = f.Disabled; !p.prune {
 			final[f.Flag] = f
 		}
 	}
@@ -97,7 +107,7 @@ func (p *plan) resolveFlags() *spec {
 				continue
 			}
 			f := copyFlag(&source[name].FlagRule)
-			if f.Service, f.Flag = want.service, key; final[key].GetDisabled() && !source[name].setsDisabled {
+			if f.Service, f.Flag = want.service, key; disabled[key] && !source[name].setsDisabled {
 				f.Disabled = true
 				p.warn("flag %s stays disabled; set disabled: false to enable it", name)
 			}
@@ -149,6 +159,7 @@ func (p *plan) compare(stored, desired *spec) {
 	record := func(path, action string) {
 		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].text(), After: shownAfter[path].text()}
 		previewFlag(c, have[path].flag(), want[path].flag())
+		p.warnAboutFlag(want[path].flag())
 		p.result.Changes = append(p.result.Changes, c)
 	}
 	var kept []string

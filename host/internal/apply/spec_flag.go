@@ -162,7 +162,7 @@ func flagCodec(target *flag) codec {
 		{"percent", percentage(&f.points).with(notNull), "Share of the remaining users that get variant or value."},
 		{"variant", text(&f.variant, limits.Name), "Routing flags: the variant for percent."},
 		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: the opposite of default."},
-		{"disabled", boolean(&f.Disabled).then(func(strict.Value) { f.setsDisabled = true }), "Kill switch. If omitted, it keeps its state unless you use --prune."},
+		{"disabled", boolean(&f.Disabled).then(func(strict.Value) { f.setsDisabled = true }), "Kill switch. If omitted, it keeps its state, even with --prune."},
 	})
 	readKeys := c.read
 	c.read = func(v strict.Value) {

@@ -21,6 +21,7 @@ type traffic struct {
 	weighted    bool
 	serving     []string // empty during a rollout
 	quarantined []string
+	registered  []string // only for warnings, so equal ignores it
 }
 
 func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
@@ -28,7 +29,7 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 	weights, _, weightsErr := a.Plane.Weights(tx, name)
 	quarantine, quarantineErr := a.Plane.Quarantined(tx, name)
 	variants, variantsErr := a.Plane.Variants(tx, name)
-	t := traffic{latest: latest, weighted: len(weights.GetWeights()) > 0}
+	t := traffic{latest: latest, weighted: len(weights.GetWeights()) > 0, registered: slices.Clone(variants)}
 	for _, q := range quarantine.GetVariants() {
 		t.quarantined = append(t.quarantined, q.Variant)
 	}
@@ -46,6 +47,8 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 func (t traffic) equal(o traffic) bool {
 	return t.latest == o.latest && t.weighted == o.weighted && slices.Equal(t.serving, o.serving) && slices.Equal(t.quarantined, o.quarantined)
 }
+
+func (t traffic) hasEndpoints(variant string) bool { return slices.Contains(t.registered, variant) }
 
 // desired returns the variant that has or is getting all traffic, if there is one.
 func (t traffic) desired() string {
@@ -71,6 +74,8 @@ func (p *plan) chooseStable() string {
 	case want == t.desired():
 		if latest.Active && want == latest.Canary {
 			p.result.RolloutId = latest.ID
+		} else if latest.Active {
+			p.noteDeferredReturn()
 		}
 	case want == latest.Canary && latest.Withdrawn != 0 && (latest.Active || !p.request.Retry):
 		if p.result.Blocked = "aborted"; latest.Withdrawn == rollout.RolledBack {
@@ -78,8 +83,7 @@ func (p *plan) chooseStable() string {
 		}
 		p.warn("the rollout of %s ended %s and is not restarted without --retry", want, latest.Withdrawn)
 	case latest.Active && want == latest.Stable:
-		p.result.Blocked = "rollout_active"
-		p.warn("the rollout of %s continues; to return to %s, run dona rollout abort %s", latest.Canary, want, name)
+		p.abort = true
 	case latest.Active && latest.Withdrawn == 0 && !p.request.Supersede:
 		p.doc.reportf(variantKeys, "the rollout of %s is in progress; wait for it, abort it or use --supersede", latest.Canary)
 	case latest.Reinstated:
@@ -114,6 +118,12 @@ func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
 
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	stable, latest := p.chooseStable(), p.base.traffic.latest
+	if want := p.doc.variant; want != "" && (stable != "" || p.abort || want == stored.variant) && !p.base.traffic.hasEndpoints(want) {
+		p.warn("variant %s has no endpoints, and gets no traffic until one registers", want)
+	}
+	if p.abort {
+		return p.planAbort()
+	}
 	if stable == "" {
 		if latest.Active && p.change("rollout") != nil {
 			p.warn("the rollout of %s keeps its settings; the template applies to the next one", latest.Canary)
@@ -133,6 +143,34 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	}
 	p.result.Changes = append(p.result.Changes, c)
 	return nil
+}
+
+// planAbort returns to the stable variant of the active rollout. That requires supersede,
+// because the file may only be older than a rollout that was started by hand.
+func (p *plan) planAbort() error {
+	latest := p.base.traffic.latest
+	const advice = "the rollout of %s continues; to abort it and return to %s, apply with --supersede"
+	switch {
+	case p.request.Supersede:
+	case p.dryRun:
+		p.result.Blocked = "rollout_active"
+		p.warn(advice, latest.Canary, latest.Stable)
+	default:
+		p.doc.reportf(variantKeys, advice, latest.Canary, latest.Stable)
+	}
+	c := &donav1.SettingChange{Path: "variant", Action: "update", Before: latest.Canary + "\n", After: latest.Stable + "\n"}
+	addImpact(c, "aborts the rollout of %s; flags can still route to it", latest.Canary)
+	p.result.Changes = append(p.result.Changes, c)
+	if p.caller.Authorize == nil {
+		return nil
+	}
+	req := &donav1.ControlRolloutRequest{Service: p.doc.service, Action: donav1.ControlRolloutRequest_ACTION_ABORT}
+	return p.doc.report(p.caller.Authorize(req), variantKeys...)
+}
+
+func (p *plan) noteDeferredReturn() {
+	p.result.Blocked = "rollout_active"
+	p.warn("traffic returns to %s only when it can serve; see dona status %s", p.doc.variant, p.doc.service)
 }
 
 func (p *plan) prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*rollout.Prepared, error) {

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -20,9 +21,10 @@ func TestDeclarativeGuide(t *testing.T) {
 	s.write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
 	backend := httptest.NewServer(http.NotFoundHandler())
 	defer backend.Close()
-	register := func(variant string) {
-		s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --region eu-west --address %s", variant, backend.Listener.Addr()).
-			expectOutput("endpoint registered")
+	register := func(variant string) *process {
+		p := s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --region eu-west --address %s", variant, backend.Listener.Addr())
+		p.expectOutput("endpoint registered")
+		return p
 	}
 	s.startMTLSHost("web")
 	register("v1")
@@ -55,4 +57,21 @@ func TestDeclarativeGuide(t *testing.T) {
 		waiting.expectOutput(c.state)
 	}
 	s.mustPrint(1, "was rolled back and is not restarted", ci+"web.yaml")
+
+	v4 := register("v4")
+	s.sh("sed 's/^variant:.*/variant: v4/' web.yaml | dona apply -f -; sed -i 's/^variant:.*/variant: v2/' web.yaml")
+	s.mustPrint(5, "aborts the rollout of v4", "dona diff -f web.yaml")
+	s.mustPrint(3, "apply with --supersede", ci+"web.yaml")
+	s.mustPrint(0, "ABORTED", ci+"web.yaml --supersede && dona status web")
+
+	// Without a stable endpoint, the abort is deferred and must not pass for done.
+	s.sh("sed -i 's/^variant:.*/variant: v4/' web.yaml; dona rollout weights web v4=100")
+	register("v5")
+	s.sh("sed 's/^variant:.*/variant: v5/' web.yaml | dona apply -f -")
+	s.untilPrinted("PROGRESSING", "dona status web")
+	v4.signal(syscall.SIGTERM)
+	s.until("v4 exits", v4.exited)
+	for range 2 {
+		s.mustPrint(1, "only when it can serve", ci+"web.yaml --supersede")
+	}
 }
