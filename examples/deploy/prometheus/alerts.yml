@@ -31,7 +31,7 @@ groups:
         expr: max by (job, service) (dona_rollout_state{state="rolled_back"})
         labels: {severity: warning}
         annotations:
-          summary: The canary of {{ $labels.service }} was rolled back within the last hour.
+          summary: The latest rollout of {{ $labels.service }} was rolled back. This alert clears after an hour, or when another rollout starts.
       - alert: DodonaRolloutStuck
         expr: max by (job, service) (dona_rollout_stuck) == 1
         for: 1m

@@ -206,6 +206,17 @@ step("flips a flag without losing its rules or a concurrent edit", async () => {
   await inspect();
   await confirm("Cancel");
   assert.equal((await flag()).default_variant, "other");
+
+  await dona("flag set web banner --disabled=false");
+  await page.getByRole("switch", { name: "banner", checked: true }).click();
+  await page.route("**/SetFlag", async (route) => {
+    if ((await flag()).default_variant !== "raced") await dona("flag set web banner --default raced");
+    await route.continue();
+  });
+  await confirm("Disable");
+  await page.unrouteAll();
+  const { disabled, default_variant } = await flag();
+  assert.deepEqual([disabled, default_variant], [true, "raced"]);
 });
 
 step("promotes, rolls back, and opens a past rollout", async () => {
@@ -228,6 +239,10 @@ step("promotes, rolls back, and opens a past rollout", async () => {
   await card("Rollouts").getByRole("link").last().click();
   await page.getByRole("img", { name: /^Error rate since .* canary [1-9]/ }).waitFor();
   assert.equal(await page.locator(".page-head button").count(), 0);
+  await page.getByRole("link", { name: "Open rollout" }).click();
+  await control("Abort");
+  await seesState("Aborted");
+  await startRollout();
 });
 
 step("shows a plugin's error and logs as text, and reloads it", async () => {
@@ -313,6 +328,18 @@ step("keeps its data during a host restart and reconnects", async () => {
   await page.getByText("Reconnecting").waitFor({ state: "detached" });
 });
 
+step("does not report a degraded cluster as healthy", async () => {
+  let json = { store: "redis", store_state: "away" };
+  await page.route("**/GetHost", (route) => route.fulfill({ json }));
+  await open("");
+  await sees("Unknown", card("Hosts"));
+  await sees("Unknown", page.locator(".stat", { hasText: "Alarms" }));
+  json = { store: "redis", store_state: "ready", other_hosts: ["b at 127.0.0.1:1, version 1, no heartbeat for 20s"] };
+  await page.reload();
+  await sees("1 of 2", page.locator(".stats"));
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 step("lets a viewer change nothing", async () => {
   await button("Sign out").click();
   const { token, info } = await signIn("viewer");
@@ -327,7 +354,7 @@ step("lets a viewer change nothing", async () => {
     assert.equal(
       await page
         .getByRole("switch")
-        .or(button(/Approve|Pause|Promote|Roll back|Reload|Logs/))
+        .or(button(/Approve|Pause|Promote|Abort|Roll back|Reload|Logs/))
         .count(),
       0,
     );

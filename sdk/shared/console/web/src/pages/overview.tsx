@@ -113,18 +113,41 @@ function Alarms({ alarms }: { alarms: string[] }) {
   );
 }
 
-function Hosts({ host }: { host: HostStatus }) {
+const isSilent = (peer: string) => peer.includes(", no heartbeat for ");
+
+/** Hosts find each other through the store, so an empty list means nothing during an outage. */
+const peers = (host: HostStatus, degraded: boolean) =>
+  host.other_hosts ?? (degraded && host.store !== "embedded" ? undefined : []);
+
+function HostCount({ host, degraded }: { host?: HostStatus; degraded: boolean }) {
+  const others = host && peers(host, degraded);
+  if (!others) return <Stat name="Hosts" value={host && "Unknown"} note="The store is not ready" />;
+  const [total, silent] = [others.length + 1, others.filter(isSilent).length];
+  if (silent)
+    return (
+      <Stat name="Hosts" tone="bad" value={`${total - silent} of ${total}`} note={`${silent} without a heartbeat`} />
+    );
+  return <Stat name="Hosts" value={count(total)} note={`${capitalize(host.store ?? "")} store`} />;
+}
+
+function Hosts({ host, degraded }: { host: HostStatus; degraded: boolean }) {
   const capacity = host.store_capacity_bytes ? ` of ${bytes(host.store_capacity_bytes)}` : "";
   return (
     <Facts
       items={{
         "This host": host.host_id,
         Version: host.version,
-        "Other hosts": host.other_hosts?.map((name) => <div key={name}>{name}</div>) ?? "None",
+        "Other hosts":
+          host.other_hosts?.map((name) => (
+            <div key={name} class={isSilent(name) ? "bad" : ""}>
+              {name}
+            </div>
+          )) ?? (peers(host, degraded) ? "None" : "Unknown"),
         Store: (
           <>
             {capitalize(host.store ?? "")}{" "}
-            <Badge tone={host.store_state === "ready" ? "good" : "bad"}>{capitalize(host.store_state ?? "")}</Badge>
+            <Badge tone={degraded ? "bad" : "good"}>{degraded ? "Not ready" : "Ready"}</Badge>
+            {host.store_state !== "ready" && <p class="note">{capitalize(host.store_state ?? "")}</p>}
           </>
         ),
         Durability: capitalize(host.durability ?? ""),
@@ -141,6 +164,7 @@ export function Overview() {
   const live = usePagedQuery("ListServiceSummaries", { live_only: true }, 4);
   const host = useQuery("GetHost", cluster ? {} : null, 5000);
   const alarms = host.data?.alarms ?? [];
+  const degraded = host.data?.store_state !== "ready" || [host, services].some((q) => q.error?.transient);
   return (
     <Page title="Overview" note="Services, rollouts and the state of the cluster.">
       <div class="stats">
@@ -153,18 +177,18 @@ export function Overview() {
         {cluster && (
           <Stat
             name="Alarms"
-            value={host.data && count(alarms.length)}
+            value={host.data && (degraded && !alarms.length ? "Unknown" : count(alarms.length))}
             tone={alarms.length ? "bad" : undefined}
-            note={alarms.length ? "Attention required" : "All clear"}
+            note={
+              alarms.length
+                ? "Attention required"
+                : degraded
+                  ? "The host or its store is not ready"
+                  : "None on this host"
+            }
           />
         )}
-        {cluster && (
-          <Stat
-            name="Hosts"
-            value={host.data && count(1 + num(host.data.other_hosts?.length))}
-            note={`${capitalize(host.data?.store ?? "")} store`}
-          />
-        )}
+        {cluster && <HostCount host={host.data} degraded={degraded} />}
       </div>
       {alarms.length > 0 && <Alarms alarms={alarms} />}
       <div class={cluster ? "columns" : ""}>
@@ -188,7 +212,7 @@ export function Overview() {
         </Card>
         {cluster && (
           <Card title="Hosts">
-            <Loaded query={host}>{(data) => <Hosts host={data} />}</Loaded>
+            <Loaded query={host}>{(data) => <Hosts host={data} degraded={degraded} />}</Loaded>
           </Card>
         )}
       </div>

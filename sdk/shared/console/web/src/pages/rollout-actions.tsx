@@ -38,6 +38,12 @@ function actions(status: RolloutStatus): Action[] {
       effect: `${canary} receives all traffic immediately. The remaining steps and checks are skipped.`,
     },
     {
+      action: "ACTION_ABORT",
+      verb: "Abort",
+      offered: live,
+      effect: `Traffic returns to ${stable}. ${canary} is not quarantined, so flags can still route to it.`,
+    },
+    {
       action: "ACTION_ROLLBACK",
       verb: "Roll back",
       look: "bad",

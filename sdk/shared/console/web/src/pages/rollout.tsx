@@ -15,7 +15,7 @@ import { Pager, Table } from "../components/table";
 import { showEntry, Timeline } from "../components/timeline";
 import { capitalize, duration, label, num, share } from "../format";
 import { usePagedQuery, useQuery } from "../query";
-import { serviceLink } from "../router";
+import { rolloutLink, serviceLink } from "../router";
 import { usePermissions } from "../session";
 import { RolloutActions } from "./rollout-actions";
 import { RolloutCharts } from "./rollout-charts";
@@ -163,6 +163,16 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
   );
 }
 
+function NewerRollout({ service }: { service: string }) {
+  const status = useQuery("GetRollout", { service }, 5000).data?.status;
+  if (!status || !isLive(status)) return null;
+  return (
+    <Notice tone="info" action={<a href={rolloutLink(service, status.id)}>Open rollout</a>}>
+      A newer rollout, <strong>{transition(status)}</strong>, is {stateName(status).toLowerCase()}.
+    </Notice>
+  );
+}
+
 export function Rollout({ service, id }: { service: string; id?: string }) {
   const { change } = usePermissions();
   const query = useQuery("GetRollout", { service, id }, 1000);
@@ -185,6 +195,7 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
       }
       actions={status && current && change && <RolloutActions status={status} />}
     >
+      {status && !current && <NewerRollout service={service} />}
       <Loaded query={query}>{(detail) => <Report detail={detail} status={detail.status ?? {}} />}</Loaded>
     </Page>
   );

@@ -1,4 +1,4 @@
-import { call } from "../api";
+import { type ApiError, call } from "../api";
 import type { Condition, FlagRule, StatusReply, TargetingRule } from "../api.gen";
 import { confirmAction } from "../components/dialog";
 import { Search } from "../components/inputs";
@@ -24,37 +24,66 @@ function condition(c: Condition): string {
   return `${c.attribute} ${words.map((word) => symbols[word] ?? word).join(" ")} ${values}${c.ignore_case ? " (any case)" : ""}`;
 }
 
-function rule(r: TargetingRule) {
+const shorten = (json = "") => (json.length > 100 ? `${json.slice(0, 100)}…` : json);
+const isGenerated = (variant = "") => /^value-[0-9a-f]{8}$/.test(variant);
+
+/** Shows a value instead of its generated name. */
+function valueLabel(flag: FlagRule, variant?: string) {
+  return (isGenerated(variant) && shorten(flag.values?.find((v) => v.variant === variant)?.json)) || variant;
+}
+
+function rule(flag: FlagRule, r: TargetingRule) {
   const total = sum(r.split?.map((s) => s.weight) ?? []);
-  const result = r.split?.map((s) => `${s.variant} ${percent((100 * num(s.weight)) / total)}`).join(", ") ?? r.variant;
+  const result =
+    r.split?.map((s) => `${valueLabel(flag, s.variant)} ${percent((100 * num(s.weight)) / total)}`).join(", ") ??
+    valueLabel(flag, r.variant);
   return (r.conditions ?? [r]).map(condition).join(" and ") + (result ? ` → ${result}` : "");
 }
 
 function describe(flag: FlagRule) {
   const points = 100 * num(flag.rollout_percent) + num(flag.rollout_fraction);
-  const named = flag.values?.filter(({ variant, json }) => json !== variant && json !== JSON.stringify(variant)) ?? [];
+  const named =
+    flag.values?.filter(
+      ({ variant, json }) => !isGenerated(variant) && json !== variant && json !== JSON.stringify(variant),
+    ) ?? [];
   return [
     flag.prerequisites && `Requires ${flag.prerequisites.map(condition).join(" and ")}`,
-    ...(flag.targeting ?? []).map(rule),
-    points && `${share(points)} of units → ${flag.rollout_variant}`,
-    flag.default_variant && `Default → ${flag.default_variant}`,
-    ...named.map(({ variant, json = "" }) => `${variant} = ${json.length > 100 ? `${json.slice(0, 100)}…` : json}`),
+    ...(flag.targeting ?? []).map((r) => rule(flag, r)),
+    points && `${share(points)} of units → ${valueLabel(flag, flag.rollout_variant)}`,
+    flag.default_variant && `Default → ${valueLabel(flag, flag.default_variant)}`,
+    ...named.map(({ variant, json }) => `${variant} = ${shorten(json)}`),
   ]
     .filter(Boolean)
     .join("\n");
 }
 
+/** Disables the flag's current definition, so that a concurrent edit neither blocks this nor is lost. */
+async function disable(service: string, key?: string, retries = 5): Promise<void> {
+  const flag = (await call("GetStatus", { service })).config?.flags?.find((f) => f.flag === key);
+  if (!flag) throw new Error(`${key} has been deleted.`);
+  await call("SetFlag", { rule: { ...flag, service, disabled: true }, expected_version: flag.version }).catch(
+    (error: ApiError) => {
+      if (retries === 0 || !error.message.includes("expected_version")) throw error;
+      return disable(service, key, retries - 1);
+    },
+  );
+}
+
 function confirmToggle(service: string, flag: FlagRule) {
   const disabled = !flag.disabled;
   const verb = disabled ? "Disable" : "Enable";
-  const fallback = flag.type ? "Every request gets the default value." : "The flag stops routing requests.";
+  const value = flag.values?.find((v) => v.variant === flag.default_variant);
+  const fallback = flag.type
+    ? `Every request gets the default value${value ? `, which is ${shorten(value.json)}` : " from your code"}.`
+    : "The flag stops routing requests.";
   confirmAction({
     title: `${verb} ${flag.flag}?`,
     verb,
     danger: disabled,
     effect: disabled ? `${fallback} Its rules are kept.` : "Its rules apply to requests again immediately.",
     async run() {
-      await call("SetFlag", { rule: { ...flag, service, disabled }, expected_version: flag.version });
+      if (disabled) await disable(service, flag.flag);
+      else await call("SetFlag", { rule: { ...flag, service, disabled }, expected_version: flag.version });
       return `${verb}d ${flag.flag}`;
     },
   });

@@ -76,10 +76,10 @@ function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared
     <Card title="Configuration">
       <Facts
         items={{
-          Clients: watchers.connected
+          "Clients of this host": watchers.connected
             ? `${count(watchers.on_current_version)} of ${count(watchers.connected)} up to date`
             : "None connected",
-          "xDS clients": count(watchers.xds_clients),
+          "Of those, xDS": watchers.xds_clients && count(watchers.xds_clients),
           Residency: policy.residency?.allowed_regions?.join(", ") ?? "Any region",
           Strategy: policy.strategy ?? "Default",
           "Health probe": policy.probe ?? "None",
