@@ -36,8 +36,9 @@ type Options struct {
 type Node struct {
 	o       Options
 	store   store.Store
-	process string // distinguishes processes with the same host ID
-	joined  int64  // store clock, ms; used only by RunMembership
+	process string  // distinguishes processes with the same host ID
+	joined  int64   // store clock, ms; used only by RunMembership
+	silence silence // likewise
 
 	replicasRecorded atomic.Bool
 }

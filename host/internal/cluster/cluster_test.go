@@ -109,3 +109,35 @@ func TestDuplicateHostAlarmIsListedAndClears(t *testing.T) {
 		}
 	})
 }
+
+func TestSilentPeerAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := embedded.OpenMemory(embedded.Options{})
+		defer s.Close()
+		var alarms alarm.Set
+		a, b := &link{Store: s}, &link{Store: s}
+		ctx, stopB := context.WithCancel(t.Context())
+		none := func() []string { return nil }
+		go New(Options{Store: a, Shared: true, HostID: "a", Alarms: &alarms}).RunMembership(t.Context(), "addr", none)
+		go New(Options{Store: b, Shared: true, HostID: "b"}).RunMembership(ctx, "addr", none)
+		step := func(name string, cutA, cutB bool, d time.Duration, want int) {
+			a.cut.Store(cutA)
+			b.cut.Store(cutB)
+			time.Sleep(d)
+			synctest.Wait()
+			if got := alarms.List(); len(got) != want || want > 0 && !strings.HasPrefix(got[0], "host b at addr") {
+				t.Errorf("%s: %q", name, got)
+			}
+		}
+		step("healthy", false, false, time.Minute, 0)
+		step("store outage", true, true, time.Minute, 0)
+		step("a reconnects first", false, true, 10*time.Second, 0)
+		step("b stays down", false, true, 10*time.Second, 1)
+		step("b returns", false, false, 2*memberBeat, 0)
+		step("b is killed", false, true, 20*time.Second, 1)
+		step("an hour later", false, true, time.Hour, 0)
+		step("b returns again", false, false, time.Minute, 0)
+		stopB()
+		step("graceful stop", false, false, time.Minute, 0)
+	})
+}

@@ -31,6 +31,8 @@ func (n *Node) RunMembership(ctx context.Context, addr string, authorities func(
 	for {
 		if err := n.heartbeat(ctx, addr, authorities()); err != nil && ctx.Err() == nil {
 			n.o.Logger.Warn("cannot update this host's membership record", "error", err)
+		} else if err == nil {
+			n.alarmSilentPeers(ctx)
 		}
 		select {
 		case <-ctx.Done():

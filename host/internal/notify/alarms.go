@@ -26,7 +26,7 @@ const (
 
 var (
 	// alarmSubject finds what an alarm is about, which its text names first.
-	alarmSubject = regexp.MustCompile(`^(?:checks of )?(service|snapshot of|pool|upstream|routing|receiver) ([\w.-]+)`)
+	alarmSubject = regexp.MustCompile(`^(?:checks of )?(service|snapshot of|pool|upstream|routing|receiver|host) ([\w.-]+)`)
 	// quantity matches counts, sizes, times and addresses, which change while an alarm lasts.
 	quantity = regexp.MustCompile(`[ (\[]\d\S*`)
 )
