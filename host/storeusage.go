@@ -11,7 +11,7 @@ import (
 
 // watchStore registers the store's alarms and metrics.
 func (h *Host) watchStore() {
-	h.alarms.Poll("store", func() []string { return append(h.waiting(), spaceAlarms(h.store.Info().Usage)...) })
+	h.alarms.Poll("store", func() []string { return append(h.waiting(), spaceAlarms(h.store.Info().Usage, h.shared())...) })
 	gauge := func(name, help string, value func(store.Usage) int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 			func() float64 { return float64(value(h.store.Info().Usage)) })
@@ -25,13 +25,16 @@ func (h *Host) watchStore() {
 			func(u store.Usage) int64 { return int64(u.Space) }))
 }
 
-func spaceAlarms(u store.Usage) []string {
-	size := fmt.Sprintf("%.1f of %.1f MiB", float64(u.Used)/(1<<20), float64(u.Capacity)/(1<<20))
+func spaceAlarms(u store.Usage, redis bool) []string {
+	subject, remedy := "the data directory's volume", "free or add disk space"
+	if redis {
+		subject, remedy = fmt.Sprintf("the store (%.1f of %.1f MiB)", float64(u.Used)/(1<<20), float64(u.Capacity)/(1<<20)), "raise Redis maxmemory"
+	}
 	switch u.Space {
 	case store.SpaceLow:
-		return []string{"the store (" + size + ") or its volume is low on space: report details are dropped; add disk space or raise Redis maxmemory"}
+		return []string{subject + " is low on space: report details are dropped; " + remedy}
 	case store.SpaceFull:
-		return []string{"the store is full (" + size + "): changes other than rollbacks, kill switches and leases are rejected; add disk space or raise Redis maxmemory"}
+		return []string{subject + " is full: changes other than rollbacks, kill switches and leases are rejected; " + remedy}
 	}
 	return nil
 }

@@ -38,11 +38,15 @@ func adopt(args, environ []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return badConfig(stderr, err)
 	}
-	if err := host.AdoptStore(context.Background(), cfg, *reason, hclog.NewNullLogger()); errors.Is(err, store.ErrRefused) {
+	warnings, err := host.AdoptStore(context.Background(), cfg, *reason, hclog.NewNullLogger())
+	if errors.Is(err, store.ErrRefused) {
 		return fail(exitRefused, err)
 	} else if err != nil {
 		return fail(exitFailed, err)
 	}
 	_, _ = fmt.Fprintln(stdout, "adopted the store with its current contents; start this host, and the others follow")
+	for _, warning := range warnings {
+		_, _ = fmt.Fprintln(stdout, "warning:", warning)
+	}
 	return exitOK
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -184,15 +185,29 @@ Now start the host:
   dona-host --config %[7]s
 
 In another terminal, connect as the operator:
-  export DONA_IDENTITY=%[8]s
+  export DONA_IDENTITY=%[8]s%[11]s
   dona services
   dona svid token create --service checkout     (creates a bootstrap token for a workload)
 
 Renew the identity with dona svid renew. If it expires, run this on the host's machine:
   dona-host operator %[9]s --name %[5]s
 `, dir, configFile, dataFolder, adminFolder, name, o.ID,
-		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir), o.Expires.UTC().Format(time.RFC3339))
+		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir), o.Expires.UTC().Format(time.RFC3339),
+		exportAddress("DONA_HOST", settings.config.GRPCListen, config.Defaults().GRPCListen)+
+			exportAddress("DONA_BOOTSTRAP", settings.config.BootstrapListen, config.Defaults().BootstrapListen))
 	return nil
+}
+
+// exportAddress returns the line that points dona at a listener, if it needs one.
+func exportAddress(variable, listen, standard string) string {
+	name, port, err := net.SplitHostPort(listen)
+	if name == "" || net.ParseIP(name).IsUnspecified() {
+		listen = net.JoinHostPort("127.0.0.1", port)
+	}
+	if err != nil || port == "0" || listen == standard {
+		return ""
+	}
+	return "\n  export " + variable + "=" + quoted(listen)
 }
 
 // operator renews the identity of an operator.

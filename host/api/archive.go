@@ -31,7 +31,33 @@ func (s *HostAdmin) PruneAudit(ctx context.Context, req *donav1.PruneAuditReques
 	if err != nil {
 		return nil, err
 	}
-	return &donav1.PruneAuditReply{ArchivedEntries: p.Archived, DeletedEntries: p.Deleted, More: p.More}, nil
+	reply := &donav1.PruneAuditReply{ArchivedEntries: p.Archived, DeletedEntries: p.Deleted, More: p.More}
+	if req.Delete && !p.More {
+		reply.Warnings, err = s.Archive.Unlisted(ctx, req.Service)
+	}
+	return reply, err
+}
+
+// How long a call reads archive files. A backup sends nothing meanwhile, and the CLI
+// waits 10 s for data.
+const (
+	checkReadTime  = 20 * time.Second
+	backupReadTime = 4 * time.Second
+)
+
+// checkBeforeBackup completes and verifies the archive. It never prevents the backup,
+// which matters most when the store is lost.
+func (s *HostAdmin) checkBeforeBackup(ctx context.Context) (f audit.Findings) {
+	err := errNoArchive()
+	if s.Archive != nil {
+		ctx, cancel := context.WithTimeout(ctx, 2*backupReadTime)
+		defer cancel()
+		f, err = s.Archive.Check(ctx, backupReadTime)
+	}
+	if err != nil {
+		f.Problems = append(f.Problems, clip("cannot check that the audit archive is complete: "+err.Error()))
+	}
+	return f
 }
 
 // ReadAuditFile serves this host's archive to the other hosts.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
@@ -37,7 +38,7 @@ type HostAdmin struct {
 func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*donav1.HostStatus, error) {
 	info := s.Store.Info()
 	h := &donav1.HostStatus{
-		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: info.State,
+		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: strings.TrimPrefix(info.State, "store: "),
 		Alarms: s.Alarms(), StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
 	}
 	if err := s.fromStore(ctx, h); err != nil && !away(err) {

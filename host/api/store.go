@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/rollout"
 )
 
 // StoreOperations is what an operator can do with a host's store, besides reading
@@ -59,6 +60,7 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 	if err != nil {
 		return nil, err
 	}
+	h.Warnings = rollout.RestoreWarnings(ctx, s.Store)
 	if recorded != nil {
 		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded))
 	}
@@ -75,7 +77,14 @@ func (s *HostAdmin) CheckStore(ctx context.Context, _ *donav1.CheckStoreRequest)
 	for _, c := range r.Chains {
 		reply.Chains = append(reply.Chains, &donav1.CheckedChain{Chain: c.Name, Entries: c.Entries, Head: c.Head})
 	}
-	for _, p := range r.Problems {
+	if s.Archive != nil {
+		f, err := s.Archive.Check(ctx, checkReadTime)
+		if err != nil {
+			return nil, err
+		}
+		r.Problems, reply.Warnings = append(r.Problems, f.Problems...), f.Warnings
+	}
+	for _, p := range r.Problems[:min(len(r.Problems), fsck.MaxProblems)] {
 		reply.Problems = append(reply.Problems, clip(p))
 	}
 	return reply, nil
@@ -92,8 +101,12 @@ func (s *HostAdmin) BackupStore(req *donav1.BackupStoreRequest, stream donav1.Ho
 		write = s.Operate.BackupArchive
 	}
 	if write == nil {
-		return refusal.New(refusal.Precondition, "the store is on Redis; back up the server's append-only directory (appenddirname, after BGREWRITEAOF) instead, then the audit archive with --archive-only; see docs/operations.md for the restore procedure")
+		return refusal.New(refusal.Precondition, "the store is on Redis; back it up with redis-cli --rdb FILE, then the audit archive with --archive-only; see docs/operations.md for the restore procedure")
 	}
+	if s.Archive != nil {
+		defer s.Archive.Pin()()
+	}
+	found := s.checkBeforeBackup(stream.Context())
 	w := &chunkWriter{stream: stream, sum: sha256.New()}
 	if err := write(w); err != nil {
 		if w.err != nil {
@@ -104,7 +117,7 @@ func (s *HostAdmin) BackupStore(req *donav1.BackupStoreRequest, stream donav1.Ho
 	if err := w.flush(); err != nil {
 		return err
 	}
-	return stream.Send(&donav1.BackupChunk{Digest: "sha256:" + hex.EncodeToString(w.sum.Sum(nil))})
+	return stream.Send(&donav1.BackupChunk{Digest: "sha256:" + hex.EncodeToString(w.sum.Sum(nil)), Problems: found.Problems, Warnings: found.Warnings})
 }
 
 type chunkWriter struct {

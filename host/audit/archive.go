@@ -31,6 +31,9 @@ type archiving struct {
 	bytes    uint64    // fewer bytes than this have been moved
 	deadline time.Time // for starting another segment; zero for none
 
+	// discard, if set, replaces writing the files. It runs in the transaction of the trim.
+	discard func(store.Tx) error
+
 	movedEntries, movedBytes uint64
 	use                      *evidenceUse
 }
@@ -109,15 +112,21 @@ func (r *Retention) archiveSegment(ctx context.Context, job *archiving) (more bo
 		r.dir(chain).discard(previous) // or every retry would leave a renamed copy
 	}
 	delete(r.rejected, chain)
-	if err := r.dir(chain).write(s, c, math.MaxUint64); err != nil {
-		return false, err
+	if job.discard == nil {
+		if err := r.dir(chain).write(s, c, math.MaxUint64); err != nil {
+			return false, err
+		}
 	}
 	crash.Point("audit.before-trim")
 	err = r.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
-		if err := r.o.Log.trim(tx, chain, s, lines); err != nil || len(c.evidence) == 0 {
-			return err
+		err := r.o.Log.trim(tx, chain, s, lines)
+		if err == nil && len(c.evidence) > 0 {
+			err = job.use.release(tx, chain, slices.Collect(maps.Keys(c.evidence)), s.last)
 		}
-		return job.use.release(tx, chain, slices.Collect(maps.Keys(c.evidence)), s.last)
+		if err == nil && job.discard != nil {
+			err = job.discard(tx)
+		}
+		return err
 	})
 	crash.Point("audit.after-trim")
 	if err != nil {
@@ -127,7 +136,9 @@ func (r *Retention) archiveSegment(ctx context.Context, job *archiving) (more bo
 		return false, err
 	}
 	job.movedEntries, job.movedBytes = job.movedEntries+uint64(len(lines)), job.movedBytes+size
-	r.o.Logger.Info("archived old audit entries to a segment file", "chain", chain, "first_seq", s.first, "last_seq", s.last)
+	if job.discard == nil {
+		r.o.Logger.Info("archived old audit entries to a segment file", "chain", chain, "first_seq", s.first, "last_seq", s.last)
+	}
 	return more, nil
 }
 

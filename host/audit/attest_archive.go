@@ -96,6 +96,7 @@ func (r *Retention) feed(ctx context.Context, segments []segment, run *run) erro
 		}
 		c, err := r.load(ctx, run.q.Chain, s)
 		if err != nil {
+			r.resync.Store(true)
 			return &refusal.Error{Kind: refusal.Precondition, Reason: "audit",
 				Text: fmt.Sprintf("an archive segment is unreadable: %v; restore it from a backup, or start at entry %d", err, s.last+1)}
 		}

@@ -37,10 +37,12 @@ func (s segment) file(suffix string) string { return fmt.Sprintf("%d-%d%s", s.fi
 type contents struct {
 	lines    [][]byte
 	evidence map[string][]byte // by hash
+
+	described segment // set when the files are read
 }
 
-// readSegment reads a segment's files and checks them against the catalog's hash.
-func readSegment(chain string, s segment, read func(name string) ([]byte, error)) (c contents, err error) {
+// readEntries reads a segment's entries and checks that they are a chain with its range.
+func readEntries(chain string, s segment, read func(name string) ([]byte, error)) (c contents, err error) {
 	text, err := read(s.file(compressedSuffix))
 	if err == nil {
 		text, err = decompress(text)
@@ -51,9 +53,18 @@ func readSegment(chain string, s segment, read func(name string) ([]byte, error)
 		return c, err
 	}
 	c.lines = bytes.SplitN(bytes.TrimSuffix(text, []byte("\n")), []byte("\n"), int(s.last-s.first+1))
-	if found, err := describe(chain, c.lines); err != nil {
+	if c.described, err = describe(chain, c.lines); err == nil && (c.described.first != s.first || c.described.last != s.last) {
+		err = fmt.Errorf("the file contains entries %d to %d", c.described.first, c.described.last)
+	}
+	return c, err
+}
+
+// readSegment reads a segment's files and checks them against the catalog's hash.
+func readSegment(chain string, s segment, read func(name string) ([]byte, error)) (c contents, err error) {
+	if c, err = readEntries(chain, s, read); err != nil {
 		return c, err
-	} else if found.first != s.first || found.last != s.last || found.hash != s.hash {
+	}
+	if c.described.hash != s.hash {
 		return c, errors.New("the file does not match the hash in the store")
 	}
 	if s.evidence == 0 {
@@ -129,14 +140,28 @@ func (d archiveDir) list() (listing, error) {
 	}
 	files := listing{}
 	for _, e := range entries {
-		if m := fileName.FindStringSubmatch(e.Name()); m != nil {
-			first, _ := strconv.ParseUint(m[1], 10, 64)
-			if last, _ := strconv.ParseUint(m[2], 10, 64); 0 < first && first <= last {
-				files[e.Name()] = segment{first: first, last: last}
-			}
+		if s, ok := parseFileName(e.Name()); ok {
+			files[e.Name()] = s
 		}
 	}
 	return files, nil
+}
+
+func parseFileName(name string) (s segment, ok bool) {
+	if m := fileName.FindStringSubmatch(name); m != nil {
+		s.first, _ = strconv.ParseUint(m[1], 10, 64)
+		s.last, _ = strconv.ParseUint(m[2], 10, 64)
+	}
+	return s, 0 < s.first && s.first <= s.last
+}
+
+// firstOf maps the last entry of each file to its first.
+func (l listing) firstOf() map[uint64]uint64 {
+	first := map[uint64]uint64{}
+	for _, f := range l {
+		first[f.last] = f.first
+	}
+	return first
 }
 
 func (l listing) has(s segment) bool {

@@ -49,6 +49,11 @@ func (r *Retention) Prune(ctx context.Context, actor, chain string, age time.Dur
 		p.Archived += job.movedEntries
 		if remove { // also after a failure: deleting may be what frees the disk
 			deleted, expireErr := r.expire(ctx, actor, c.name, job.beforeMS)
+			if err != nil && !storeFailure(err) && expireErr == nil {
+				var discarded uint64
+				discarded, err = r.discard(ctx, actor, job)
+				deleted += discarded
+			}
 			p.Deleted, err = p.Deleted+deleted, cmp.Or(err, expireErr)
 		}
 		if storeFailure(err) {
@@ -63,6 +68,23 @@ func (r *Retention) Prune(ctx context.Context, actor, chain string, age time.Dur
 		return p, refusal.New(refusal.Precondition, "archived %d and deleted %d entries, but could not finish: %v", p.Archived, p.Deleted, failed)
 	}
 	return p, nil
+}
+
+// discard deletes the entries that a job failed to archive, without writing a file.
+func (r *Retention) discard(ctx context.Context, actor string, failed *archiving) (deleted uint64, err error) {
+	job := &archiving{chain: failed.chain, beforeMS: failed.beforeMS, deadline: failed.deadline}
+	job.discard = func(tx store.Tx) error {
+		c, err := r.o.Log.catalog(tx, job.chain)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(c.segments, func(s segment) bool { return !s.uncataloged && s.maxMS >= job.beforeMS }) {
+			return errors.New("cannot write a segment, and an earlier one is too recent to delete")
+		}
+		return r.o.Log.expire(tx, actor, job.chain, c.segments)
+	}
+	err = r.archive(ctx, job)
+	return job.movedEntries, err
 }
 
 // expire deletes the leading segments whose entries are all from before beforeMS. Other
@@ -97,10 +119,25 @@ func (r *Retention) expire(ctx context.Context, actor, chain string, beforeMS in
 		}
 		last := due[len(due)-1].last
 		deleted += last - c.expired.Seq()
-		if err := r.dir(chain).removeThrough(last); err != nil {
+		if err := r.removeExpired(chain, last); err != nil {
 			return deleted, err
 		}
 	}
+}
+
+// Pin keeps the files of segments that expire until release is called, so that a backup
+// contains every segment that its copy of the store lists.
+func (r *Retention) Pin() (release func()) {
+	r.pins.Add(1)
+	return func() { r.pins.Add(-1) }
+}
+
+func (r *Retention) removeExpired(chain string, through uint64) error {
+	if r.pins.Load() > 0 && through > 0 {
+		r.resync.Store(true)
+		return nil
+	}
+	return r.dir(chain).removeThrough(through)
 }
 
 func (l *Log) expire(tx store.Tx, actor, chain string, due []segment) error {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -43,6 +44,10 @@ type Retention struct {
 
 	files    sync.Mutex         // held while archive files are written
 	rejected map[string]segment // by chain: written, but the store rejected the trim
+
+	pins     atomic.Int32 // backups in progress
+	verified verifications
+	resync   atomic.Bool // a segment failed, so RunSync must revisit unchanged chains
 }
 
 // NewRetention returns a Retention. One host should call Run, and every host RunSync.

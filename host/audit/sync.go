@@ -23,19 +23,25 @@ type Peer struct {
 }
 
 const (
-	resyncEvery = time.Hour // for chains that did not change
+	resyncEvery = time.Hour       // for chains that did not change
+	scrubTime   = 5 * time.Second // spent verifying files in each such period
 	// maxSyncFailures bounds the work that lost segments cause in each pass over a chain.
 	maxSyncFailures = 16
 )
 
 // RunSync keeps this host's archive complete until ctx ends. It copies segments from
-// other hosts, catalogs those of earlier versions and deletes expired ones.
+// other hosts, catalogs those of earlier versions and deletes expired ones. It also
+// verifies the files in turn.
 func (r *Retention) RunSync(ctx context.Context) error {
 	changed := r.o.Store.Watch(ctx, catalogPrefix) // also fires periodically
-	synced, since := map[string]chainSize{}, time.Now()
+	synced, scrubbed := map[string]chainSize{}, time.Time{}
 	for open := true; open; _, open = <-changed {
-		if time.Since(since) > resyncEvery {
-			synced, since = map[string]chainSize{}, time.Now()
+		if time.Since(scrubbed) > resyncEvery {
+			_, _ = r.Check(ctx, scrubTime) // sync retries and reports what fails
+			synced, scrubbed = map[string]chainSize{}, time.Now()
+		}
+		if r.resync.Swap(false) {
+			clear(synced)
 		}
 		r.alarm("sync", r.sync(ctx, synced))
 		select {
@@ -77,7 +83,8 @@ func (r *Retention) syncChain(ctx context.Context, chain string) error {
 	if err != nil {
 		return err
 	}
-	if err := r.dir(chain).removeThrough(c.expired.Seq()); err != nil {
+	r.verified.forget(chain, c.expired.Seq())
+	if err := r.removeExpired(chain, c.expired.Seq()); err != nil {
 		return err
 	}
 	files, err := r.dir(chain).list()
@@ -89,7 +96,7 @@ func (r *Retention) syncChain(ctx context.Context, chain string) error {
 		var err error
 		if s.uncataloged {
 			_, err = r.adopt(ctx, chain, s, files)
-		} else if !files.has(s) {
+		} else if _, failed := r.verified.last(chain, s); failed || !files.has(s) {
 			_, err = r.load(ctx, chain, s)
 		}
 		if err != nil {
@@ -102,8 +109,9 @@ func (r *Retention) syncChain(ctx context.Context, chain string) error {
 }
 
 // load reads a segment. If this host has no intact copy, it makes one from a peer's.
-func (r *Retention) load(ctx context.Context, chain string, s segment) (contents, error) {
-	c, err := readSegment(chain, s, r.dir(chain).read)
+func (r *Retention) load(ctx context.Context, chain string, s segment) (c contents, err error) {
+	defer func() { r.verified.record(chain, s, err == nil) }()
+	c, err = readSegment(chain, s, r.dir(chain).read)
 	if err == nil {
 		return c, nil
 	}
@@ -146,10 +154,7 @@ func (r *Retention) keepCopy(chain string, s segment, c contents) error {
 // adopt catalogs the local files of an uncataloged range and returns their segments,
 // oldest first. It works backwards, because each file is authenticated by the next.
 func (r *Retention) adopt(ctx context.Context, chain string, gap segment, files listing) (adopted []segment, err error) {
-	firstOf := map[uint64]uint64{}
-	for _, f := range files {
-		firstOf[f.last] = f.first
-	}
+	firstOf := files.firstOf()
 	for firstOf[gap.last] >= gap.first {
 		file := segment{first: firstOf[gap.last], last: gap.last, hash: gap.hash}
 		s, err := r.adoptFile(ctx, chain, file)
@@ -167,9 +172,7 @@ func (r *Retention) adoptFile(ctx context.Context, chain string, file segment) (
 	if err != nil {
 		return s, err
 	}
-	if s, err = describe(chain, c.lines); err != nil {
-		return s, err
-	}
+	s = c.described
 	// The store keeps this evidence: ranges that are still uncataloged may share it.
 	evidence, err := storedEvidence(ctx, r.o.Store, chain, evidenceNames(c.lines))
 	if err != nil {

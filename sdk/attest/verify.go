@@ -413,6 +413,8 @@ func (v *verifier) continues(r *Result, checked, open func(string, ...any)) erro
 	case v.o.AllowGap:
 		open("that entries %d to %d, between the saved checkpoint and these reports, are unchanged: they are not included", seen.Seq+1, r.FirstSeq-1)
 		return nil
+	case r.Older != nil && r.Older.LastSeq > seen.Seq:
+		return bad(seen.Seq+1, "is missing: the saved checkpoint is entry %d, but the reports start at %d, and entries up to %d were archived or deleted; if a fetch without --from or --from-seq omits them too, accept the gap with --allow-gap", seen.Seq, r.FirstSeq, r.Older.LastSeq)
 	}
 	return bad(seen.Seq+1, "is missing: the saved checkpoint is entry %d, but the reports start at %d; fetch with --from-seq %d, or accept the gap with --allow-gap", seen.Seq, r.FirstSeq, seen.Seq+1)
 }

@@ -365,6 +365,11 @@ func TestSeen(t *testing.T) {
 		{"what came after", later(from(11, 20)), false, "continues from the saved checkpoint at entry 10", false},
 		{"it overlaps", later(from(9, 20)), false, "continues from the saved checkpoint at entry 10", false},
 		{"a gap", later(from(12, 20)), false, "fetch with --from-seq 11", true},
+		{"a deleted range", func() *Report {
+			r := later(from(12, 20))
+			r.Older = &Older{11, r.FirstPrev, "segments/checkout"}
+			return r
+		}(), false, "up to 11 were archived or deleted", true},
 		{"a gap that is accepted", later(from(12, 20)), true, "entries 11 to 11", false},
 		{"a cut tail", later(upTo(9)), false, "the log was truncated", true},
 		{"an older report", upTo(9), false, "a replay of an older report", true},

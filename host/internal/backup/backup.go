@@ -100,7 +100,7 @@ func Verify(r *io.SectionReader) (files int, err error) {
 	if !bytes.Equal(have, want) {
 		return 0, errors.New("the audit archive is corrupt or truncated: it does not match its checksum")
 	}
-	err = each(r, func(*tar.Header, io.Reader) error { files++; return nil })
+	err = each(r, func(*tar.Header, *io.SectionReader) error { files++; return nil })
 	return files, err
 }
 
@@ -110,8 +110,9 @@ func digest(r io.Reader) ([]byte, error) {
 	return sum.Sum(nil), err
 }
 
-func each(r *io.SectionReader, fn func(*tar.Header, io.Reader) error) error {
-	tr := tar.NewReader(io.NewSectionReader(r, int64(len(Magic)), r.Size()))
+func each(r *io.SectionReader, fn func(*tar.Header, *io.SectionReader) error) error {
+	body := io.NewSectionReader(r, int64(len(Magic)), r.Size())
+	tr := tar.NewReader(body)
 	for {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
@@ -123,17 +124,24 @@ func each(r *io.SectionReader, fn func(*tar.Header, io.Reader) error) error {
 		if ok, _ := path.Match(root+"/*/*", h.Name); !ok || !fs.ValidPath(h.Name) || h.Typeflag != tar.TypeReg || h.Size > r.Size() {
 			return fmt.Errorf("the audit archive contains %.200q, which is not a segment file", h.Name)
 		}
-		if err := fn(h, tr); err != nil {
+		offset, _ := body.Seek(0, io.SeekCurrent) // tar does not read ahead
+		if err := fn(h, io.NewSectionReader(body, offset, h.Size)); err != nil {
 			return err
 		}
 	}
+}
+
+// Index returns the files of a verified archive by name.
+func Index(r *io.SectionReader) (map[string]*io.SectionReader, error) {
+	files := map[string]*io.SectionReader{}
+	return files, each(r, func(h *tar.Header, content *io.SectionReader) error { files[h.Name] = content; return nil })
 }
 
 // Extract durably adds the files of a verified archive to a data directory. An
 // existing file with other contents is kept as NAME.aside-TIME.
 func Extract(r *io.SectionReader, dataDir string) error {
 	dirs := map[string]bool{dataDir: true}
-	err := each(r, func(h *tar.Header, content io.Reader) error {
+	err := each(r, func(h *tar.Header, content *io.SectionReader) error {
 		name := filepath.Join(dataDir, filepath.FromSlash(h.Name))
 		dirs[filepath.Dir(name)], dirs[filepath.Join(dataDir, root)] = true, true
 		return extractFile(name, content, h.ModTime)

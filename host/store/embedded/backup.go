@@ -64,7 +64,11 @@ type BackupInfo struct {
 }
 
 // InspectBackup verifies a backup's audit archive. [ReadFile] verifies its store.
-func InspectBackup(path string) (BackupInfo, error) {
+func InspectBackup(path string) (BackupInfo, error) { return ReadBackup(path, nil) }
+
+// ReadBackup is InspectBackup that also calls fn, if it is not nil, with the archive's
+// files. They are readable until fn returns.
+func ReadBackup(path string, fn func(BackupInfo, map[string]*io.SectionReader) error) (BackupInfo, error) {
 	if err := datadir.CheckFile(path); err != nil {
 		return BackupInfo{}, err
 	}
@@ -73,11 +77,18 @@ func InspectBackup(path string) (BackupInfo, error) {
 		return BackupInfo{}, err
 	}
 	defer f.Close()
-	info, _, err := inspect(f)
+	info, tail, err := inspect(f)
+	var files map[string]*io.SectionReader
+	if err == nil && info.Archive {
+		files, err = backup.Index(tail)
+	}
 	if err != nil {
 		return info, refuse("%s: %w", path, err)
 	}
-	return info, nil
+	if fn != nil {
+		err = fn(info, files)
+	}
+	return info, err
 }
 
 // inspect also returns what follows the store's pages.

@@ -110,7 +110,7 @@ func (s *space) measure() (u store.Usage) {
 	u.Capacity = u.Used + headroom
 	switch {
 	case headroom < reserve/4:
-		u.Space = store.SpaceFull
+		u.Space, u.Capacity = store.SpaceFull, u.Used // ordinary writes cannot use the rest
 	case headroom < max(reserve, min(u.Capacity/5, 1<<30)):
 		u.Space = store.SpaceLow
 	case free < reserve/2+min(u.Used/5, 1<<30):

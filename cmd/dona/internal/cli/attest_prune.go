@@ -52,15 +52,15 @@ entries, on every host. The deletion is recorded in the @host chain.
 
 func (a *app) prune(c *connection, request *donav1.PruneAuditRequest) error {
 	var archived, deleted uint64
+	var found findings
 	for more := true; more; {
 		reply, err := call(c, "prune", c.admin.PruneAudit, request)
 		if err != nil {
 			return err
 		}
 		archived, deleted, more = archived+reply.ArchivedEntries, deleted+reply.DeletedEntries, reply.More
+		found.Warnings = reply.Warnings
 	}
-	if a.json {
-		return a.object(map[string]uint64{"archived_entries": archived, "deleted_entries": deleted})
-	}
-	return a.lines(fmt.Sprintf("entries archived: %d, deleted: %d", archived, deleted))
+	return a.completed("prune", found, map[string]any{"archived_entries": archived, "deleted_entries": deleted},
+		fmt.Sprintf("entries archived: %d, deleted: %d", archived, deleted))
 }

@@ -64,7 +64,12 @@ func freeAddresses(t *testing.T, n int) []string {
 //	eventually PATTERN dona ...   repeat until stdout matches
 //	serve SERVICE VARIANT REGION  an endpoint, until the script ends
 //	token VARIABLE                the token in the JSON that the last command wrote
-func TestAgainstTheHost(t *testing.T) {
+func TestAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/host") }
+
+// The store's script counts and corrupts archive files, so it needs its own host.
+func TestStoreAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/store") }
+
+func runHostScripts(t *testing.T, dir string) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
@@ -86,7 +91,7 @@ func TestAgainstTheHost(t *testing.T) {
 	})
 	t.Run("scripts", func(t *testing.T) {
 		testscript.Run(t, testscript.Params{
-			Dir:                 "testdata/host",
+			Dir:                 dir,
 			RequireExplicitExec: true,
 			Deadline:            time.Now().Add(scriptTime),
 			Setup: func(env *testscript.Env) error {

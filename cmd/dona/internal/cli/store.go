@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,8 +71,9 @@ accepts connections, stop one and run "dona-host adopt" on its machine.
 					return err
 				}
 				return a.answer(h, func() []string {
-					return append([]string{"adopted the store with its current contents",
-						"warning: repeat every identity and token revocation that is newer than this data", ""}, a.style().Host(h)...)
+					return slices.Concat([]string{"adopted the store with its current contents",
+						"warning: repeat every identity and token revocation that is newer than this data"},
+						a.style().Findings(nil, h.GetWarnings()), []string{""}, a.style().Host(h))
 				})
 			})
 		},
@@ -86,7 +88,7 @@ func (a *app) storeCheckCommand() *cobra.Command {
 		Use:   "check [--data-dir DIR | --file FILE]",
 		Short: "Check every record and audit chain of the store",
 		Long: `Check that all service records are readable and consistent, and verify every audit chain
-from its first entry to its head. By default the host runs the check while it serves
+and its archived segments. By default the host runs the check while it serves
 requests. Use --data-dir to check the embedded store of a stopped host, or --file to
 check a backup. These offline checks are read-only and also verify every page of the
 file. The exit code is 1 if a problem is found.`,
@@ -107,7 +109,7 @@ file. The exit code is 1 if a problem is found.`,
 				}); err != nil {
 					return err
 				}
-				if len(r.GetProblems()) > 0 && !cmd.Flags().Changed("trust-domain") && !a.json {
+				if slices.ContainsFunc(r.GetProblems(), inStore) && !cmd.Flags().Changed("trust-domain") && !a.json {
 					fmt.Fprintf(a.errOut, "dona: audit chains were verified for trust domain %s; if the host uses another, pass --trust-domain\n", domain)
 				}
 				return a.checked(r, "offline: "+where)
@@ -137,6 +139,32 @@ file. The exit code is 1 if a problem is found.`,
 	return cmd
 }
 
+const archiveRemedy = "copy the listed segments from another host or an older backup, or give them up with dona attest prune --delete"
+
+func inStore(problem string) bool { return !strings.HasPrefix(problem, "audit archive: ") }
+
+// findings are the archive problems and the warnings of an operation that completed.
+type findings struct{ Problems, Warnings []string }
+
+// completed prints an operation's result and findings, and fails if there are problems.
+func (a *app) completed(operation string, f findings, object map[string]any, lines ...string) error {
+	if !a.json {
+		if err := a.lines(append(lines, a.style().Findings(f.Problems, f.Warnings)...)...); err != nil || len(f.Problems) == 0 {
+			return err
+		}
+		return failed("BROKEN", "the %s finished and is usable, apart from these audit archive problems; %s", operation, archiveRemedy)
+	}
+	for key, list := range map[string][]string{"problems": f.Problems, "warnings": f.Warnings} {
+		if len(list) > 0 {
+			object[key] = list
+		}
+	}
+	if err := a.object(object); err != nil || len(f.Problems) == 0 {
+		return err
+	}
+	return failed(kindTold, "the audit archive is incomplete")
+}
+
 // checked shows what a check has found, and fails when that is a problem.
 func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 	if err := a.answer(r, func() []string { return a.style().Check(r, where) }); err != nil {
@@ -145,6 +173,9 @@ func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 	if n := len(r.GetProblems()); n > 0 {
 		if a.json {
 			return &failure{code: ExitFailed, kind: kindTold, msg: "store check failed"}
+		}
+		if !slices.ContainsFunc(r.GetProblems(), inStore) {
+			return failed("BROKEN", "store check failed: the store is intact, but its audit archive is not; %s", archiveRemedy)
 		}
 		return failed("BROKEN", "store check failed: %d problems; keep a copy of the store for diagnosis and restore a backup", n)
 	}
@@ -159,7 +190,8 @@ func (a *app) storeBackupCommand() *cobra.Command {
 		Long: `Back up the embedded store of a running host to a new file. The backup includes the
 latest durable write and the archived audit segments. The file appears only when it is
 complete, with mode 0600. Copy the CA key and the attestation key separately.
-For Redis, back up the server's append-only directory, then use --archive-only.`,
+If segments are corrupt or missing, the file is still written and the exit code is 1.
+For Redis, run redis-cli --rdb FILE, then use --archive-only.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := os.Lstat(args[0]); err == nil {
@@ -169,16 +201,15 @@ For Redis, back up the server's append-only directory, then use --archive-only.`
 				var size int64
 				var digest string
 				var come received
+				var found findings
 				if err := a.busy(func() string { return "backup to " + args[0] + ": " + come.String() }, func() (err error) {
-					size, digest, err = c.backup(args[0], archiveOnly, &come)
+					size, digest, err = c.backup(args[0], archiveOnly, &come, &found)
 					return err
 				}); err != nil {
 					return err
 				}
-				if a.json {
-					return a.object(map[string]any{"file": args[0], "bytes": size, "digest": digest})
-				}
-				return a.lines(fmt.Sprintf("wrote %s: %d bytes, %s", args[0], size, digest),
+				return a.completed("backup", found, map[string]any{"file": args[0], "bytes": size, "digest": digest},
+					fmt.Sprintf("wrote %s: %d bytes, %s", args[0], size, digest),
 					"keys are not included: also copy ca/ and attestation.key from the data directory")
 			})
 		},
@@ -189,7 +220,7 @@ For Redis, back up the server's append-only directory, then use --archive-only.`
 
 // backup writes the host's backup beside name and moves it there when it is whole.
 // What comes is written to seen, too.
-func (c *connection) backup(name string, archiveOnly bool, seen io.Writer) (size int64, digest string, err error) {
+func (c *connection) backup(name string, archiveOnly bool, seen io.Writer, found *findings) (size int64, digest string, err error) {
 	cannot := func(err error) error {
 		return failed("OUTPUT", "cannot write the backup: %v", err)
 	}
@@ -200,7 +231,7 @@ func (c *connection) backup(name string, archiveOnly bool, seen io.Writer) (size
 	defer func() { _ = os.Remove(tmp.Name()) }() // is not there any more when all went well
 	defer func() { _ = tmp.Close() }()
 	sum := sha256.New()
-	if size, digest, err = c.receiveBackup(io.MultiWriter(tmp, sum, seen), archiveOnly); err != nil {
+	if size, digest, err = c.receiveBackup(io.MultiWriter(tmp, sum, seen), archiveOnly, found); err != nil {
 		var f *failure
 		if errors.As(err, &f) || c.ctx.Err() != nil {
 			return 0, "", err
@@ -222,7 +253,7 @@ func (c *connection) backup(name string, archiveOnly bool, seen io.Writer) (size
 
 // receiveBackup copies the host's backup to w. It gives up when nothing comes for as
 // long as an answer is waited for.
-func (c *connection) receiveBackup(w io.Writer, archiveOnly bool) (size int64, digest string, err error) {
+func (c *connection) receiveBackup(w io.Writer, archiveOnly bool, found *findings) (size int64, digest string, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	silent := time.AfterFunc(c.timeout, cancel)
@@ -241,7 +272,7 @@ func (c *connection) receiveBackup(w io.Writer, archiveOnly bool) (size int64, d
 			return 0, "", err
 		}
 		size += int64(len(chunk.GetData()))
-		digest = chunk.GetDigest()
+		digest, *found = chunk.GetDigest(), findings{chunk.GetProblems(), chunk.GetWarnings()}
 	}
 	switch {
 	case errors.Is(err, io.EOF) && digest != "":
@@ -266,7 +297,7 @@ so that no version is reused and clients accept the restored state as newer.
   mv /var/lib/dona/store.db /var/lib/dona/store.db.old
   dona store restore backup.db --data-dir /var/lib/dona
 
-For Redis, restore the server's append-only directory, start the server, and run
+For Redis, install the dump as appendonly.aof, start the server, and run
 "dona store adopt" against one host. Restoring an --archive-only backup adds its
 segments to DIR and changes nothing else.`,
 		Args: positional("FILE"),
@@ -276,13 +307,10 @@ segments to DIR and changes nothing else.`,
 			}
 			var got backupContents
 			if err := a.busy(saying("restoring "+args[0]), func() (err error) {
-				got, err = restoreOffline(args[0], dir)
+				got, err = restoreOffline(cmd.Context(), args[0], dir)
 				return err
 			}); err != nil {
 				return err
-			}
-			if a.json {
-				return a.object(map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles})
 			}
 			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
 			if !got.Archive {
@@ -290,7 +318,7 @@ segments to DIR and changes nothing else.`,
 			}
 			var lines []string
 			if got.Store {
-				lines = append(lines, fmt.Sprintf("restored %s into %s; start the host", args[0], filepath.Join(dir, "store.db")))
+				lines = append(lines, fmt.Sprintf("restored %s into %s", args[0], filepath.Join(dir, "store.db")))
 			}
 			lines = append(lines, archive)
 			for _, key := range []string{"ca", "attestation.key"} {
@@ -298,17 +326,21 @@ segments to DIR and changes nothing else.`,
 					lines = append(lines, filepath.Join(dir, key)+" is missing: backups contain no keys, so copy it first if the host had one")
 				}
 			}
-			return a.lines(lines...)
+			if got.Store {
+				lines = append(lines, "start the host once its keys are in place")
+			}
+			return a.completed("restore", got.findings, map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles}, lines...)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
 	return cmd
 }
 
-// backupContents mirrors embedded.BackupInfo, which does not build on Windows.
+// backupContents extends embedded.BackupInfo, which does not build on Windows.
 type backupContents struct {
 	Store, Archive bool
 	ArchiveFiles   int
+	findings
 }
 
 func (a *app) storeCompactCommand() *cobra.Command {

@@ -12,6 +12,8 @@ func checkOffline(context.Context, string, string, string) (*donav1.CheckStoreRe
 	return nil, errNoHosts
 }
 
-func restoreOffline(string, string) (backupContents, error) { return backupContents{}, errNoHosts }
+func restoreOffline(context.Context, string, string) (backupContents, error) {
+	return backupContents{}, errNoHosts
+}
 
 func compactOffline(string) (before, after int64, err error) { return 0, 0, errNoHosts }

@@ -18,7 +18,7 @@ func (s Style) Host(h *donav1.HostStatus) []string {
 	default:
 		state = s.Warn(state)
 	}
-	durability := Clean(h.GetDurability())
+	durability := strings.Replace(Clean(h.GetDurability()), "not durable: cannot be verified", "unknown", 1)
 	if durability != "durable" {
 		durability = s.Warn(durability)
 	}
@@ -57,10 +57,19 @@ func (s Style) Check(r *donav1.CheckStoreReply, where string) []string {
 	for _, c := range r.GetChains() {
 		out = append(out, fmt.Sprintf("chain %s: %d entries, head %s", Clean(c.GetChain()), c.GetEntries(), Clean(c.GetHead())))
 	}
+	out = append(out, s.Findings(r.GetProblems(), r.GetWarnings())...)
 	if len(r.GetProblems()) == 0 {
 		return append(out, s.Good("no problems found"))
 	}
-	for _, p := range r.GetProblems() {
+	return out
+}
+
+// Findings lists warnings, then problems.
+func (s Style) Findings(problems, warnings []string) (out []string) {
+	for _, w := range warnings {
+		out = append(out, s.Warn("warning: ")+Clean(w))
+	}
+	for _, p := range problems {
 		out = append(out, s.Bad("problem: ")+Clean(p))
 	}
 	return out
