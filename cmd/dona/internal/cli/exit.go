@@ -68,6 +68,9 @@ func (c *connection) refused(operation string, err error) error {
 		if why := c.away(); why != "" {
 			return failed("AWAY", "%s: %s", operation, why)
 		}
+		if strings.Contains(msg, "store: no space left") {
+			return failed("UNAVAILABLE", "%s; free or add space (see dona store info), then try again", msg)
+		}
 		return failed("UNAVAILABLE", "%s; try again when the host is ready", msg)
 	case codes.Internal:
 		if strings.Contains(msg, "without sending trailers") {

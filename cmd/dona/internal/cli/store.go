@@ -109,7 +109,7 @@ file. The exit code is 1 if a problem is found.`,
 				}); err != nil {
 					return err
 				}
-				if slices.ContainsFunc(r.GetProblems(), inStore) && !cmd.Flags().Changed("trust-domain") && !a.json {
+				if slices.ContainsFunc(r.GetProblems(), notASegment) && !cmd.Flags().Changed("trust-domain") && !a.json {
 					fmt.Fprintf(a.errOut, "dona: audit chains were verified for trust domain %s; if the host uses another, pass --trust-domain\n", domain)
 				}
 				return a.checked(r, "offline: "+where)
@@ -141,7 +141,7 @@ file. The exit code is 1 if a problem is found.`,
 
 const archiveRemedy = "copy the listed segments from another host or an older backup, or give them up with dona attest prune --delete"
 
-func inStore(problem string) bool { return !strings.HasPrefix(problem, "audit archive: ") }
+func notASegment(problem string) bool { return !strings.HasPrefix(problem, "audit archive: ") }
 
 // findings are the archive problems and the warnings of an operation that completed.
 type findings struct{ Problems, Warnings []string }
@@ -151,6 +151,9 @@ func (a *app) completed(operation string, f findings, object map[string]any, lin
 	if !a.json {
 		if err := a.lines(append(lines, a.style().Findings(f.Problems, f.Warnings)...)...); err != nil || len(f.Problems) == 0 {
 			return err
+		}
+		if slices.ContainsFunc(f.Problems, notASegment) {
+			return failed("BROKEN", "the %s finished, but its audit archive could not be checked", operation)
 		}
 		return failed("BROKEN", "the %s finished and is usable, apart from these audit archive problems; %s", operation, archiveRemedy)
 	}
@@ -174,7 +177,7 @@ func (a *app) checked(r *donav1.CheckStoreReply, where string) error {
 		if a.json {
 			return &failure{code: ExitFailed, kind: kindTold, msg: "store check failed"}
 		}
-		if !slices.ContainsFunc(r.GetProblems(), inStore) {
+		if !slices.ContainsFunc(r.GetProblems(), notASegment) {
 			return failed("BROKEN", "store check failed: the store is intact, but its audit archive is not; %s", archiveRemedy)
 		}
 		return failed("BROKEN", "store check failed: %d problems; keep a copy of the store for diagnosis and restore a backup", n)
