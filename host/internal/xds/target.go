@@ -48,9 +48,9 @@ func (st *stream) target(name string, held uint64) (*target, error) {
 	ctx, stop := context.WithCancel(st.ctx)
 	client := fmt.Sprint("xds ", st.server.subscriptions.Add(1))
 	t.client, t.stop, t.config, t.version = client, stop, nil, held
-	if limits.Service(name) != nil { // an error would also end the stream's other targets
+	if limits.Service(name) != nil {
 		t.config = translate(&donav1.ConfigSnapshot{Service: name})
-		return t, nil
+		return t, nil //nolint:nilerr // an error would also end the stream's other targets
 	}
 	go st.run(func() error {
 		err := st.Authorize(ctx, name,

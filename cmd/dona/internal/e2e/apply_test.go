@@ -37,7 +37,7 @@ func TestDeclarativeGuide(t *testing.T) {
 	s.mustPrint(0, "web: unchanged", "dona export web | tee web.yaml | dona apply -f - --prune")
 	s.mustPrint(5, "- percent: 10%\n    + percent: 25%\n      variant: v2\n    impact: moves 15% of users", "sed s/10%/25%/ web.yaml | dona diff -f -")
 	s.mustPrint(5, `"excluded_endpoints":["v1"]`, "sed s/eu-west/us/ web.yaml | dona diff -f - --json")
-	s.mustPrint(3, "stdin:3:1: varaint: is not a setting", "sed s/^variant/varaint/ web.yaml | dona apply -f -")
+	s.mustPrint(3, "stdin:3:1: variety: is not a setting", "sed s/^variant/variety/ web.yaml | dona apply -f -")
 	s.mustPrint(3, "stdin:1:11: is not valid YAML: invalid UTF-8", `printf 'service: w\xe9b\n' | dona apply -f -`)
 	s.mustPrint(3, "is at revision", "sed s/10%/25%/ web.yaml | dona apply -f - --expected-revision web=0")
 	s.sh("umask 077; dona token create ci --role deployer --service web >token")
