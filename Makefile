@@ -41,7 +41,7 @@ FAULT_PKGS := ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./hos
 # Packages that share state between goroutines on the request and storage paths.
 RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
   ./host/store/{embedded,redis} ./plugins ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
-  ./sdk/{dona/internal,internal}/... ./sdk/{worker,plugin} ./cmd/dona/internal/{proxy,register} \
+  ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{proxy,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 
 # Packages that test separately built programs, which the race detector does not see.
@@ -114,6 +114,13 @@ test-dist: ## install and run the packages and the image; requires root on Debia
 	$(GO) -C .ci/dist test -count=1 -vet=off .
 	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -artifacts '$(CURDIR)/$(CACHE)/dist'
 
+# Fills the build cache for race-quick, test-kubernetes and test-dist.
+.PHONY: precompile
+precompile:
+	$(GO) list -p 1 -race -export -test $(RACE_PKGS) >/dev/null
+	$(GO) -C cmd/dona-kube list -p 1 -export -test ./... >/dev/null
+	$(GO) -C .ci/dist list -p 1 -export -test ./... >/dev/null
+
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
 	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]
@@ -153,7 +160,7 @@ lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
-	lint=$$($(TOOL) -n golangci-lint) && cd .ci/dist && "$$lint" run --disable staticcheck ./...
+	lint=$$($(TOOL) -n golangci-lint) && cd .ci/dist && "$$lint" run ./...
 	$(TOOL) golangci-lint run --build-tags compat ./...
 	lint=$$($(TOOL) -n golangci-lint) && cd cmd/dona-kube && "$$lint" run ./...
 
