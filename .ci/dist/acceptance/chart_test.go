@@ -52,7 +52,7 @@ func testComponents(t *testing.T) {
 	address := "dodona." + namespace + ".svc:7602"
 	curl.await(t, `version="`+version(t)+`"`, "--cacert", n.bundleFile(), "--oauth2-bearer", token, "--resolve", address+":127.0.0.1", "https://"+address+"/metrics")
 
-	dona.run(t, "policy", "set", "web", "--strategy", "local-first")
+	dona.run(t, "policy", "set", "web", "--strategy", "local-first", "--strategy-config", `{"region": "eu"}`)
 	check(t, host.stop())
 	n.start(hosts, 0).awaitProbes()
 	dona.await(t, "local-first", "status", "web")
@@ -95,7 +95,7 @@ func testRotation(t *testing.T) {
 		dona.await(t, "other hosts", "--host", "127.0.0.1:7610", "store", "info")
 		return dona
 	}
-	upgrade().run(t, "flag", "set", "web", "kept-flag", "--percent", "10", "--variant", "v2")
+	upgrade().await(t, "", "flag", "set", "web", "kept-flag", "--percent", "10", "--variant", "v2")
 
 	dir := scratch(t)
 	local.run(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", "3650",
@@ -107,7 +107,7 @@ func testRotation(t *testing.T) {
 	}
 	dona := upgrade(keys("keys.caSecret=dodona-ca,keys.nextCASecret=ca-2", readFile(t, n.bundleFile())+next)...)
 	dona.run(t, "svid", "ca", "prepare", "--existing")
-	dona.run(t, "svid", "renew")
+	dona = n.login("dodona-operator", "")
 	dona.await(t, "its last SVID expires", "svid", "ca", "activate")
 
 	// Neither the hosts nor a new client have the first CA now.
