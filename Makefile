@@ -112,7 +112,7 @@ test-dist: ## install and run the packages and the image; requires root on Debia
 	@.ci/install curl helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
-	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -artifacts '$(CURDIR)/$(CACHE)/dist'
+	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 # Fills the build cache for race-quick, test-kubernetes and test-dist.
 .PHONY: precompile

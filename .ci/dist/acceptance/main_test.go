@@ -20,7 +20,7 @@ import (
 const root = "../../.."
 
 var (
-	artifacts = flag.String("artifacts", root+"/dist", "output directory of make dist")
+	artifacts = flag.String("dist", root+"/dist", "output directory of make dist")
 	programs  = []string{"dona", "dona-host", "proxy-gateway", "proxy-checker"}
 )
 
