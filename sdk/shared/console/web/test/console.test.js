@@ -337,6 +337,8 @@ step("does not report a degraded cluster as healthy", async () => {
   json = { store: "redis", store_state: "ready", other_hosts: ["b at 127.0.0.1:1, version 1, no heartbeat for 20s"] };
   await page.reload();
   await sees("1 of 2", page.locator(".stats"));
+  await page.route("**/GetHost", (route) => route.abort());
+  await sees("Unknown", card("Hosts"));
   await page.unrouteAll({ behavior: "wait" });
 });
 

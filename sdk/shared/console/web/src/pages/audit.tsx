@@ -92,14 +92,16 @@ function Log({ service }: { service: string }) {
           onChange={setKinds}
           options={[["", "All events"], ...kindOptions(service)]}
         />
-        <label>
-          From
-          <input type="datetime-local" defaultValue={from} onChange={(event) => setFrom(event.currentTarget.value)} />
-        </label>
-        <label>
-          To
-          <input type="datetime-local" defaultValue={to} onChange={(event) => setTo(event.currentTarget.value)} />
-        </label>
+        <div class="row">
+          <label>
+            From
+            <input type="datetime-local" defaultValue={from} onChange={(event) => setFrom(event.currentTarget.value)} />
+          </label>
+          <label>
+            To
+            <input type="datetime-local" defaultValue={to} onChange={(event) => setTo(event.currentTarget.value)} />
+          </label>
+        </div>
       </div>
       <Loaded query={page}>
         {({ entries }) =>

@@ -121,7 +121,7 @@ const peers = (host: HostStatus, degraded: boolean) =>
 
 function HostCount({ host, degraded }: { host?: HostStatus; degraded: boolean }) {
   const others = host && peers(host, degraded);
-  if (!others) return <Stat name="Hosts" value={host && "Unknown"} note="The store is not ready" />;
+  if (!others) return <Stat name="Hosts" value={host && "Unknown"} note="The host or its store is not ready" />;
   const [total, silent] = [others.length + 1, others.filter(isSilent).length];
   if (silent)
     return (
@@ -164,6 +164,8 @@ export function Overview() {
   const live = usePagedQuery("ListServiceSummaries", { live_only: true }, 4);
   const host = useQuery("GetHost", cluster ? {} : null, 5000);
   const alarms = host.data?.alarms ?? [];
+  // API tokens fail during a store outage, which leaves an outdated list of hosts.
+  const known = host.data && host.error ? { ...host.data, other_hosts: undefined } : host.data;
   const degraded = host.data?.store_state !== "ready" || [host, services].some((q) => q.error?.transient);
   return (
     <Page title="Overview" note="Services, rollouts and the state of the cluster.">
@@ -188,7 +190,7 @@ export function Overview() {
             }
           />
         )}
-        {cluster && <HostCount host={host.data} degraded={degraded} />}
+        {cluster && <HostCount host={known} degraded={degraded} />}
       </div>
       {alarms.length > 0 && <Alarms alarms={alarms} />}
       <div class={cluster ? "columns" : ""}>
@@ -212,7 +214,7 @@ export function Overview() {
         </Card>
         {cluster && (
           <Card title="Hosts">
-            <Loaded query={host}>{(data) => <Hosts host={data} degraded={degraded} />}</Loaded>
+            <Loaded query={{ ...host, data: known }}>{(data) => <Hosts host={data} degraded={degraded} />}</Loaded>
           </Card>
         )}
       </div>

@@ -82,6 +82,7 @@ function LastError({ plugin: p }: { plugin: PluginStatus }) {
 
 function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
   const { admin } = usePermissions();
+  const hostColumn: [string, (p: PluginStatus) => string | undefined] = ["Host", (p) => p.host_id ?? host];
   return (
     <Table
       rows={rows}
@@ -100,7 +101,7 @@ function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
             </>
           ),
         ],
-        ["Host", (p) => p.host_id ?? host],
+        ...(rows.some((p) => p.source !== "builtin") ? [hostColumn] : []),
         ["Version", (p) => p.version && <span title={p.digest}>{p.version}</span>],
         [
           "State",
@@ -133,7 +134,7 @@ export function Plugins() {
               <PluginTable host={host} rows={all.filter((p) => p.source !== "builtin")} />
             </Card>
             <Card title="Built in" note="On the connected host.">
-              <PluginTable host={host} rows={all.filter((p) => p.source === "builtin")} />
+              <PluginTable rows={all.filter((p) => p.source === "builtin")} />
             </Card>
           </>
         )}

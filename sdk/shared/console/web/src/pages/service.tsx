@@ -76,9 +76,9 @@ function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared
     <Card title="Configuration">
       <Facts
         items={{
-          "Clients of this host": watchers.connected
-            ? `${count(watchers.on_current_version)} of ${count(watchers.connected)} up to date`
-            : "None connected",
+          Clients: watchers.connected
+            ? `${count(watchers.on_current_version)} of ${count(watchers.connected)} up to date on this host`
+            : "None on this host",
           "Of those, xDS": watchers.xds_clients && count(watchers.xds_clients),
           Residency: policy.residency?.allowed_regions?.join(", ") ?? "Any region",
           Strategy: policy.strategy ?? "Default",
