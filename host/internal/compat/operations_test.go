@@ -123,7 +123,7 @@ func TestOperationsGuideNewInstallation(t *testing.T) {
 	g := newGuide(t, current)
 	g.sh("export DONA_HOST=127.0.0.1:7600 DONA_GRPC_LISTEN=127.0.0.1:7600 DONA_BOOTSTRAP_LISTEN=127.0.0.1:7601 DONA_HTTP_LISTEN=127.0.0.1:7602")
 	g.follow("Production setup")
-	g.sh("curl -fsS --noproxy '*' --cacert prod/admin/operator/bundle.pem --resolve dona.example.org:7602:127.0.0.1 https://dona.example.org:7602/readyz")
+	g.sh("curl -fsS --retry 60 --retry-delay 1 --noproxy '*' --cacert prod/admin/operator/bundle.pem --resolve dona.example.org:7602:127.0.0.1 https://dona.example.org:7602/readyz")
 	g.sh("dona flag set web kept --percent 5 --variant v2")
 	g.follow("Embedded store")
 	g.sh("rm -r prod; dona status web | grep kept; kill $!; wait $!")
