@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
@@ -38,7 +37,7 @@ type HostAdmin struct {
 func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*donav1.HostStatus, error) {
 	info := s.Store.Info()
 	h := &donav1.HostStatus{
-		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: strings.TrimPrefix(info.State, "store: "),
+		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: info.State,
 		Alarms: s.Alarms(), StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
 	}
 	if err := s.fromStore(ctx, h); err != nil && !away(err) {
