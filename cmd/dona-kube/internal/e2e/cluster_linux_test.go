@@ -162,7 +162,7 @@ func (c *cluster) setReady(p *corev1.Pod, ready corev1.ConditionStatus) {
 }
 
 // startContainer runs a container's command with its volumes at their real paths. The
-// containers of a pod share /etc, /run and /var, in a private mount namespace.
+// containers of a pod share /etc, /run, /tmp and /var, in a private mount namespace.
 func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, overrides ...string) process {
 	c.write(p.Name+"/etc/hosts", hostIPs[0]+" dodona.dodona.svc\n"+hostIPs[1]+" dodona.dodona.svc\n")
 	c.write(p.Name+"/etc/nsswitch.conf", "hosts: files\n")
@@ -173,8 +173,10 @@ func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, over
 			c.write(p.Name+mount.MountPath+"/"+name, content)
 		}
 	}
-	const enter = `for d in etc run var; do mkdir -p "$0/$d"; mount -n --bind "$0/$d" /$d; done; exec env "$@"`
-	args := []string{"unshare", "--mount", "sh", "-ec", enter, p.Name}
+	const enter = `cd "$0"; mkdir -p run/bin tmp var; mount -n --bind "$1" run/bin; shift
+		for d in etc run tmp var; do mount -n --no-canonicalize --rbind $d /$d; done
+		cd /; exec env PATH=/run/bin HOME=/ "$@"`
+	args := []string{"unshare", "--mount", "sh", "-ec", enter, p.Name, programs}
 	for _, e := range container.Env {
 		args = append(args, e.Name+"="+e.Value)
 	}

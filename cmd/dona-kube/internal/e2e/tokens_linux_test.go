@@ -22,7 +22,7 @@ func (r *release) testTokens() string {
 	pod := r.sidecarPod("shop")
 	r.startHost(1, "--identity-ttl=10s", "--identity-min-ttl=1s")
 	defer r.hosts[1].stop(syscall.SIGTERM)
-	agent := r.startContainer(pod, pod.Spec.InitContainers[0], "--bootstrap="+hostIPs[1]+":7601", "--out=agent")
+	agent := r.startContainer(pod, pod.Spec.InitContainers[0], "--bootstrap="+hostIPs[1]+":7601", "--out=/tmp/svid")
 	defer agent.stop(syscall.SIGTERM)
 
 	valid, foreign := r.token(pod, "dodona"), r.token(r.sidecarPod("other"), "dodona")
@@ -52,7 +52,7 @@ func (r *release) testTokens() string {
 
 	certificates := map[string]bool{}
 	r.await("the agent to renew its SVID", func() (bool, any) {
-		text, err := os.ReadFile(r.path("agent/cert.pem"))
+		text, err := os.ReadFile(r.path(pod.Name + "/tmp/svid/cert.pem"))
 		if err == nil {
 			certificates[string(text)] = true
 		}
