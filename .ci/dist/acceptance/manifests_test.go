@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"strings"
 	"testing"
 
@@ -100,6 +101,16 @@ func toJSON(t *testing.T, v any) []byte {
 	return data
 }
 
+func TestChartAcceptsEmptyValues(t *testing.T) {
+	got := render(t, "-f", writeFile(t, "services:\nextraAccounts:\nhost:\n  sans:\nredis:\n  url:\nkeys:\n  bundle:\n"))
+	want := render(t)
+	for _, name := range []string{"ConfigMap/dodona-host", "ConfigMap/dodona-accounts"} {
+		if len(got[name].Data) == 0 || !maps.Equal(got[name].Data, want[name].Data) {
+			t.Errorf("%s: got %v, want %v", name, got[name].Data, want[name].Data)
+		}
+	}
+}
+
 func TestChartRejectsInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"host.replicas=2":               "requires redis.url",
@@ -110,6 +121,12 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		"keys.caSecret=absent":          "cannot read tls.crt",
 		"keys.bundle=EC PRIVATE KEY":    "only certificates",
 		"services.web.namespace=" + namespace + ",services.web.serviceAccount=dodona-operator": "only one identity",
+
+		"redis.url=redis:6379":              "/redis/url",
+		"services.Web.namespace=shop":       "Web",
+		"host.config.kubernetes.audience=x": "must be dodona",
+
+		"extraAccounts[0].namespace=a,extraAccounts[0].service_account=b,extraAccounts[0].identity=web": "/extraAccounts/0/identity",
 	} {
 		if out, err := helmTemplate(t).try("--set", values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("--set %s: want an error with %q, got %v: %.300s", values, want, err, out)

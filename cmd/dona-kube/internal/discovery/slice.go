@@ -49,7 +49,7 @@ func readSlice(s *discoveryv1.EndpointSlice, bindings Bindings) slice {
 		out.problem = fmt.Sprintf("Service %s/%s: %s", s.Namespace, cmp.Or(s.Labels[discoveryv1.LabelServiceName], s.Name), problem)
 	}
 	if !bindings[binding{s.Namespace, out.service}] {
-		report(fmt.Sprintf("skipped, because service %q is not bound to this namespace", out.service))
+		report(fmt.Sprintf("skipped, because service %q is not bound to this namespace; add it to the chart's services or to --bind", out.service))
 		return out
 	}
 	port, err := selectPort(s)

@@ -41,6 +41,7 @@ func TestChart(t *testing.T) {
 	s.testAPIServerOutage()
 	passed("API server outage")
 
+	s.awaitOutput("dona-kube purge --identity admin", "still running")
 	if code := s.controller.stop(syscall.SIGTERM); code != 0 {
 		t.Errorf("the controller exited with %d", code)
 	}
@@ -194,6 +195,7 @@ func (s *shop) testUpgrade() {
 		return fmt.Sprint(s.secret("dodona", "dodona-ca"), s.secret("dodona", "dodona-attestation"), s.configMap("shop", "dodona-bundle"))
 	}
 	before := keys()
+	s.awaitOutput("helm upgrade dodona ./chart --kubeconfig kubeconfig -n dodona --reuse-values --set trustDomain=other.example", "cannot change")
 	s.helm("upgrade", "--reuse-values --set gateway.enabled=true,gateway.config.anybody=true,checker.enabled=true")
 	s.component("gateway")
 	s.component("checker")

@@ -151,7 +151,7 @@ func (p *Publisher) setProblems(problems []string) {
 }
 
 // Purge removes all endpoints of the source at the first host that responds, and returns
-// their number.
+// their number. It first waits to see whether a controller is still syncing them.
 func (p *Publisher) Purge(ctx context.Context) (removed int, err error) {
 	for p.host = range p.Hosts {
 		if err = p.list(ctx); err == nil {
@@ -160,6 +160,15 @@ func (p *Publisher) Purge(ctx context.Context) (removed int, err error) {
 	}
 	if err != nil {
 		return 0, err
+	}
+	for _, wait := range []time.Duration{0, heartbeat * 3 / 2} {
+		sleep(ctx, wait)
+		if _, err := p.call(ctx, new(donav1.SyncEndpointsRequest)); err != nil {
+			return 0, err
+		}
+	}
+	if p.diverged {
+		return 0, fmt.Errorf("controller %s is still running; stop it first", p.Name)
 	}
 	keys := slices.Collect(maps.Keys(p.published))
 	err = p.publish(ctx, keys, func(Key, *donav1.SyncedEndpoint) *donav1.SyncedEndpoint { return nil })

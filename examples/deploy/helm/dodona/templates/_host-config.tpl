@@ -8,7 +8,7 @@ grpc: {listen: "0.0.0.0:7600"}
 bootstrap: {listen: "0.0.0.0:7601", reach: tls}
 http: {listen: "0.0.0.0:7602"}
 identity:
-  sans: {{ concat (list $address (print $address "." .Values.clusterDomain)) .Values.host.sans | toJson }}
+  sans: {{ concat (list $address (print $address "." .Values.clusterDomain)) (.Values.host.sans | default list) | toJson }}
   ca_cert: /etc/dona/ca/tls.crt
   ca_key: /etc/dona/ca/tls.key
   {{- if .Values.keys.nextCASecret }}
@@ -20,14 +20,14 @@ kubernetes: {accounts_file: /etc/dona/accounts/accounts.yaml}
 {{- with include "dodona.pluginDir" (list . "host") }}
 plugins: {dir: {{ . }}}
 {{- end }}
-{{- with .Values.redis }}
-{{- if regexMatch "://[^@]*:.*@" .url }}
+{{- with .Values.redis | default (dict "url" "") }}
+{{- if regexMatch "://[^@]*:.*@" (.url | default "") }}
 {{- fail "redis.url must not contain a password; set redis.passwordSecret" }}
 {{- else if .url }}
 store:
   url: {{ quote .url }}
   redis:
-    replicas: {{ .replicas }}
+    replicas: {{ .replicas | default 0 }}
     {{- if .passwordSecret }}
     password_file: {{ print "/etc/dona/redis/" .passwordKey | quote }}
     {{- end }}

@@ -24,11 +24,13 @@ metadata: {{- include "dodona.metadata" (list $ .) | nindent 2 }}
 {{- $accounts = append $accounts (dict "namespace" .namespace "service_account" .serviceAccount "identity" (print "svc/" $service)) }}
 {{- end }}
 {{- end }}
-{{- $accounts = concat $accounts .Values.extraAccounts }}
+{{- $accounts = concat $accounts (.Values.extraAccounts | default list) }}
 {{- $seen := dict }}
 {{- range $accounts }}
 {{- $key := print .namespace "/" .service_account }}
-{{- if hasKey $seen $key }}
+{{- if and .allow_unbound (contains "{pod}" .identity) }}
+{{- fail (printf "service account %s cannot combine allow_unbound with {pod}" $key) }}
+{{- else if hasKey $seen $key }}
 {{- fail (printf "service account %s can have only one identity, got %s and %s" $key (get $seen $key) .identity) }}
 {{- end }}
 {{- $_ := set $seen $key .identity }}

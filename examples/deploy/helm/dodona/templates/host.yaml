@@ -1,6 +1,15 @@
 {{- $this := list . "host" }}
 {{- $name := include "dodona.name" . }}
 {{- $config := mergeOverwrite (include "dodona.hostConfig" . | fromYaml) (.Values.host.config | default dict) | toYaml }}
+{{- $settings := fromYaml $config }}
+{{- with (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-host") | dig "data" "dona.yaml" "{}" | fromYaml).trust_domain }}
+{{- if ne . $settings.trust_domain }}
+{{- fail (printf "trustDomain cannot change after the first install; set it to %s" .) }}
+{{- end }}
+{{- end }}
+{{- if ne (dig "kubernetes" "audience" "dodona" $settings) "dodona" }}
+{{- fail "host.config.kubernetes.audience must be dodona, the audience of the chart's tokens" }}
+{{- end }}
 {{- $secrets := dict
   "ca" (.Values.keys.caSecret | default (print $name "-ca"))
   "attestation" (.Values.keys.attestationSecret | default (print $name "-attestation")) }}

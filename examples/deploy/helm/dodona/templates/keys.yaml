@@ -31,7 +31,7 @@ immutable: true
 data: {{- toYaml $data | nindent 2 }}
 {{- end }}
 
-{{- $bundle := $keys.bundle }}
+{{- $bundle := $keys.bundle | default "" }}
 {{- if contains "PRIVATE KEY" $bundle }}
 {{- fail "keys.bundle is public and must contain only certificates" }}
 {{- else if not $bundle }}
@@ -46,7 +46,7 @@ data: {{- toYaml $data | nindent 2 }}
 {{- end }}
 
 {{- $namespaces := list $namespace }}
-{{- range concat (values .Values.services) .Values.extraAccounts }}
+{{- range concat (.Values.services | default dict | values) (.Values.extraAccounts | default list) }}
 {{- $namespaces = append $namespaces .namespace }}
 {{- end }}
 {{- range uniq $namespaces | sortAlpha }}
