@@ -19,29 +19,43 @@ import (
 
 // extractAll has callers extract one proxy each, at the same time and over these hosts,
 // and again with the same key when what came of it is not known. It returns who got
-// which; each is called with how many have, one after another.
-func extractAll(t *testing.T, hosts []*pool.Pool, callers int, each func(won int)) map[string]string {
+// which; fault, if not nil, runs after the tenth success. Most callers wait for it,
+// because one batch could otherwise serve them all before the fault.
+func extractAll(t *testing.T, hosts []*pool.Pool, callers int, fault func()) map[string]string {
 	t.Helper()
 	var mu sync.Mutex
 	won := map[string]string{}
+	injected := make(chan struct{})
 	var all sync.WaitGroup
 	for i := range callers {
 		all.Go(func() {
 			key := fmt.Sprint("caller-", i)
 			req := &controlplanev1.ExtractRequest{IdempotencyKey: key, Upstream: "dc", Count: 1}
-			resp, err := hosts[i%len(hosts)].Extract(t.Context(), operator, req)
-			for began := time.Now(); err != nil && !refusal.Is(err, refusal.Exhausted); {
-				if time.Since(began) > patience {
-					t.Errorf("%s: %v", key, err)
-					return
+			extract := func(host int) (*controlplanev1.ExtractResponse, error) {
+				for began := time.Now(); ; host = i + 1 {
+					resp, err := hosts[host%len(hosts)].Extract(t.Context(), operator, req)
+					if err == nil || refusal.Is(err, refusal.Exhausted) {
+						return resp, err
+					}
+					if time.Since(began) > patience {
+						t.Errorf("%s: %v", key, err)
+						return nil, err
+					}
+					time.Sleep(20 * time.Millisecond) // as its client would back off
 				}
-				time.Sleep(20 * time.Millisecond) // as its client would back off
-				resp, err = hosts[(i+1)%len(hosts)].Extract(t.Context(), operator, req)
 			}
+			if fault != nil && i >= callers/4 {
+				select {
+				case <-injected:
+				case <-time.After(patience):
+					t.Error("the fault was not injected")
+				}
+			}
+			resp, err := extract(i)
 			if err != nil {
 				return
 			}
-			again, err := hosts[(i+1)%len(hosts)].Extract(t.Context(), operator, req)
+			again, err := extract(i + 1)
 			if err != nil || !again.Replayed || again.Proxies[0].Proxy.ProxyId != resp.Proxies[0].Proxy.ProxyId {
 				t.Errorf("%s: the same key is answered %v, %v; first it was %v", key, again, err, resp)
 			}
@@ -51,7 +65,10 @@ func extractAll(t *testing.T, hosts []*pool.Pool, callers int, each func(won int
 				t.Errorf("%s is given to %s and to %s", resp.Proxies[0].Proxy.ProxyId, by, key)
 			}
 			won[resp.Proxies[0].Proxy.ProxyId] = key
-			each(len(won))
+			if fault != nil && len(won) == 10 {
+				fault()
+				close(injected)
+			}
 		})
 	}
 	all.Wait()
@@ -63,7 +80,7 @@ func extractAll(t *testing.T, hosts []*pool.Pool, callers int, each func(won int
 func TestHundredExtractors(t *testing.T) {
 	w := newWorld(t)
 	ids := w.add("dc", 50)
-	won := extractAll(t, []*pool.Pool{w.p, w.host("h2")}, 100, func(int) {})
+	won := extractAll(t, []*pool.Pool{w.p, w.host("h2")}, 100, nil)
 	if got := slices.Sorted(maps.Keys(won)); len(got) != 50 {
 		t.Errorf("%d have won %d proxies", len(won), len(ids))
 	}

@@ -23,16 +23,10 @@ func TestExtractorsFailOver(t *testing.T) {
 	w.add("dc", 50)
 	other := pool.New(pool.Options{Store: two, Audit: w.log, HostID: "h2"})
 	began := time.Now()
-	won := extractAll(t, []*pool.Pool{w.p, other}, 100, func(won int) {
-		if won == 10 {
-			g.Servers[0].Kill()
-		}
-	})
+	won := extractAll(t, []*pool.Pool{w.p, other}, 100, g.Servers[0].Kill)
 	t.Logf("all had their answers after %s", time.Since(began))
 	if len(won) != 50 {
 		t.Errorf("%d have won 50 proxies", len(won))
 	}
-	if g.Master(t) == g.Servers[0] {
-		t.Error("there was no fail-over")
-	}
+	redistest.Await(t, "the first Sentinel reports the failover", func() bool { return g.Master(t) != g.Servers[0] })
 }

@@ -52,11 +52,9 @@ func twoHosts(t *testing.T) (server *redistest.Server, w *world, other *pool.Poo
 func TestExtractorsOverRedis(t *testing.T) {
 	server, w, other := twoHosts(t)
 	w.add("dc", 50)
-	won := extractAll(t, []*pool.Pool{w.p, other}, 100, func(won int) {
-		if won == 10 {
-			server.Kill()
-			server.Restart()
-		}
+	won := extractAll(t, []*pool.Pool{w.p, other}, 100, func() {
+		server.Kill()
+		server.Restart()
 	})
 	if len(won) != 50 {
 		t.Errorf("%d have won 50 proxies", len(won))
