@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -163,16 +164,21 @@ func TestModelOverRedis(t *testing.T) {
 		t.Skip("long test")
 	}
 	server := redistest.Start(t, redistest.Safe...)
+	var mu sync.Mutex
 	seen := map[string]int{}
+	t.Cleanup(func() { t.Logf("over %d seeds: %v", *redisSeeds, seen) })
 	for i := range uint64(*redisSeeds) {
 		seed, clk := *modelFirst+i, newClock()
 		cluster := fmt.Sprint("seed", seed)
-		one, two := byHand{openShared(t, server, cluster, "one"), clk}, byHand{openShared(t, server, cluster, "two"), clk}
-		m := newModel(t, seed, one, clk)
-		m.hosts[1] = pool.New(pool.Options{Store: two, Audit: m.log, HostID: "h2"})
-		m.run(modelSteps)
-		m.sum(seen)
-		_, _ = one.Close(), two.Close()
+		t.Run(cluster, func(t *testing.T) {
+			t.Parallel() // each seed mostly waits for Redis
+			one, two := byHand{openShared(t, server, cluster, "one"), clk}, byHand{openShared(t, server, cluster, "two"), clk}
+			m := newModel(t, seed, one, clk)
+			m.hosts[1] = pool.New(pool.Options{Store: two, Audit: m.log, HostID: "h2"})
+			m.run(modelSteps)
+			mu.Lock()
+			defer mu.Unlock()
+			m.sum(seen)
+		})
 	}
-	t.Logf("over %d seeds: %v", *redisSeeds, seen)
 }
