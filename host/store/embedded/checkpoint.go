@@ -54,14 +54,14 @@ func (f *file) saveCheckpoint() error {
 	if c.Entries < minCheckpointEntries {
 		return nil
 	}
-	f.persisted.records.ascend("", func(key string, r store.Record) bool {
+	for key, r := range f.persisted.records.all {
 		c.Digest -= share(kindRecord, recordSum([]byte(key), r))
-		return true
-	})
-	f.persisted.members.ascend(memberKey{}, func(k memberKey, score uint64) bool {
-		c.Digest -= share(kindIndex, checksum(kindIndex, indexKey(k.index, score, k.member), nil))
-		return true
-	})
+	}
+	for name, x := range f.persisted.indexes.all {
+		for member, score := range x.scores.all {
+			c.Digest -= share(kindIndex, checksum(kindIndex, indexKey(name, score, member), nil))
+		}
+	}
 	f.db.NoFreelistSync = false
 	if err := f.db.Update(func(*bbolt.Tx) error { return nil }); err != nil {
 		return err

@@ -123,10 +123,9 @@ func Open(dir string, o Options) (*Store, error) {
 
 // newest is the highest version of any record.
 func newest(st *state) (version uint64) {
-	st.records.ascend("", func(_ string, rec store.Record) bool {
+	for _, rec := range st.records.all {
 		version = max(version, rec.Version)
-		return true
-	})
+	}
 	return version
 }
 

@@ -1,11 +1,14 @@
 package embedded
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"syscall"
 
@@ -200,7 +203,8 @@ func (w *writer) all(changed *dirty) error {
 	if len(changed.records) > 0 {
 		w.records = w.tx.Bucket(bucketRecords)
 	}
-	for key := range changed.records {
+	// In key order, consecutive writes use the same pages.
+	for _, key := range slices.Sorted(maps.Keys(changed.records)) {
 		if err := w.record(key); err != nil {
 			return err
 		}
@@ -208,10 +212,8 @@ func (w *writer) all(changed *dirty) error {
 	if len(changed.members) > 0 {
 		w.indexes = w.tx.Bucket(bucketIndexes)
 	}
-	for key := range changed.members {
-		if err := w.member(key); err != nil {
-			return err
-		}
+	if err := w.members(changed.members); err != nil {
+		return err
 	}
 	if len(changed.logs) > 0 {
 		w.logs = w.tx.Bucket(bucketLogs)
@@ -245,23 +247,35 @@ func (w *writer) record(key string) error {
 	return w.putSealed(w.records, kindRecord, k, value, sum)
 }
 
-func (w *writer) member(key memberKey) error {
-	old, had := w.from.members.get(key)
-	now, has := w.to.members.get(key)
-	if had == has && old == now {
-		return nil
+func (w *writer) members(changed map[memberKey]struct{}) error {
+	var removed, added [][]byte
+	for key := range changed {
+		old, had := w.from.score(key)
+		now, has := w.to.score(key)
+		if had == has && old == now {
+			continue
+		}
+		if had {
+			removed = append(removed, indexKey(key.index, old, key.member))
+		}
+		if has {
+			added = append(added, indexKey(key.index, now, key.member))
+		}
 	}
-	if had {
-		k := indexKey(key.index, old, key.member)
-		w.gone(kindIndex, checksum(kindIndex, k, nil))
-		if err := w.indexes.Delete(k); err != nil {
+	slices.SortFunc(removed, bytes.Compare)
+	slices.SortFunc(added, bytes.Compare)
+	for _, key := range removed {
+		w.gone(kindIndex, checksum(kindIndex, key, nil))
+		if err := w.indexes.Delete(key); err != nil {
 			return err
 		}
 	}
-	if !has {
-		return nil
+	for _, key := range added {
+		if err := w.put(w.indexes, kindIndex, key, nil); err != nil {
+			return err
+		}
 	}
-	return w.put(w.indexes, kindIndex, indexKey(key.index, now, key.member), nil)
+	return nil
 }
 
 func (w *writer) log(log string) error {

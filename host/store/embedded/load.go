@@ -125,8 +125,7 @@ func (l *loader) index(key, _ []byte) error {
 	if !ok {
 		return fmt.Errorf("entry %.64q is malformed", key)
 	}
-	l.state.members.put(l.edit, memberKey{k.index, k.member}, k.score)
-	l.state.scores.put(l.edit, k, struct{}{})
+	l.state.index(l.edit, store.IndexWrite{Index: k.index, Member: k.member, Score: k.score})
 	return nil
 }
 

@@ -11,11 +11,16 @@ import (
 // makes the next one, which shares with it what stays.
 type state struct {
 	revision uint64
-	records  tree[string, store.Record]
-	members  tree[memberKey, uint64]  // index and member -> score
-	scores   tree[scoreKey, struct{}] // the same by score
-	logs     tree[string, logHead]    // where each log ends
-	tail     tree[logKey, []byte]     // log entries that are not on disk yet
+	records  hashMap[store.Record]
+	indexes  hashMap[index]
+	logs     tree[string, logHead] // where each log ends
+	tail     tree[logKey, []byte]  // log entries that are not on disk yet
+}
+
+// index holds the members of one index, by name and in scan order.
+type index struct {
+	scores  hashMap[uint64]
+	ordered tree[store.Entry, struct{}]
 }
 
 type memberKey struct{ index, member string }
@@ -37,22 +42,6 @@ type logHead struct{ last, stored, trimmed uint64 }
 
 func newState() *state {
 	return &state{
-		records: tree[string, store.Record]{compare: strings.Compare},
-		members: tree[memberKey, uint64]{compare: func(a, b memberKey) int {
-			if a.index != b.index {
-				return strings.Compare(a.index, b.index)
-			}
-			return strings.Compare(a.member, b.member)
-		}},
-		scores: tree[scoreKey, struct{}]{compare: func(a, b scoreKey) int {
-			switch {
-			case a.index != b.index:
-				return strings.Compare(a.index, b.index)
-			case a.score != b.score:
-				return cmp.Compare(a.score, b.score)
-			}
-			return strings.Compare(a.member, b.member)
-		}},
 		logs: tree[string, logHead]{compare: strings.Compare},
 		tail: tree[logKey, []byte]{compare: func(a, b logKey) int {
 			return cmp.Or(strings.Compare(a.log, b.log), cmp.Compare(a.seq, b.seq))
@@ -103,16 +92,31 @@ func (s *state) apply(txs []store.TxWrites, d *dirty) *state {
 }
 
 func (s *state) index(e *edit, w store.IndexWrite) {
-	key := memberKey{w.Index, w.Member}
-	if old, ok := s.members.get(key); ok {
-		s.scores.delete(e, scoreKey{w.Index, old, w.Member})
-	}
-	if w.Delete {
-		s.members.delete(e, key)
+	x, _ := s.indexes.get(w.Index)
+	old, had := x.scores.get(w.Member)
+	if w.Delete && !had || !w.Delete && had && old == w.Score {
 		return
 	}
-	s.members.put(e, key, w.Score)
-	s.scores.put(e, scoreKey{w.Index, w.Score, w.Member}, struct{}{})
+	x.ordered.compare = store.CompareEntries
+	if had {
+		x.ordered.delete(e, store.Entry{Member: w.Member, Score: old})
+	}
+	if w.Delete {
+		x.scores.delete(e, w.Member)
+	} else {
+		x.scores.put(e, w.Member, w.Score)
+		x.ordered.put(e, store.Entry{Member: w.Member, Score: w.Score}, struct{}{})
+	}
+	if x.ordered.root == nil {
+		s.indexes.delete(e, w.Index)
+	} else {
+		s.indexes.put(e, w.Index, x)
+	}
+}
+
+func (s *state) score(key memberKey) (uint64, bool) {
+	x, _ := s.indexes.get(key.index)
+	return x.scores.get(key.member)
 }
 
 // stored returns the same content, knowing that the entries of these logs up to
@@ -146,11 +150,12 @@ func (s *state) withoutTail() *state {
 
 func (s *state) scan(index string, from, to uint64, limit int) []store.Entry {
 	var found []store.Entry
-	s.scores.ascend(scoreKey{index: index, score: from}, func(k scoreKey, _ struct{}) bool {
-		if k.index != index || k.score > to || len(found) == limit {
+	x, _ := s.indexes.get(index)
+	x.ordered.ascend(store.Entry{Score: from}, func(entry store.Entry, _ struct{}) bool {
+		if entry.Score > to || len(found) == limit {
 			return false
 		}
-		found = append(found, store.Entry{Member: k.member, Score: k.score})
+		found = append(found, entry)
 		return true
 	})
 	return found
