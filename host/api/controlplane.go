@@ -109,7 +109,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 	}
 	by := reporter(ctx)
 	for i, c := range batch.Calls {
-		if c.GetCallerService() == "" {
+		if caller := c.GetCallerService(); caller == "" || caller == by.Service {
 			continue
 		}
 		if err := who(ctx).is(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {

@@ -67,6 +67,9 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 	}); err != nil {
 		return FenceResult{}, err
 	}
+	if version != 0 && now/fencePause.Milliseconds() == have.GetLastUsedMs()/fencePause.Milliseconds() {
+		return res, nil // the index is precise enough for the sweep
+	}
 	return res, tx.IndexPut(fenceIndex, reporter, uint64(now))
 }
 
