@@ -114,7 +114,8 @@ func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int,
 		return err
 	}
 	go func() { // a failure shows as missing renewals
-		for range time.Tick(heartbeat) {
+		for {
+			time.Sleep(time.Until(time.Now().Add(heartbeat).Round(heartbeat / 50))) // as the SDK does
 			if stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: lease.ID}) != nil {
 				return
 			}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,66 +68,63 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 	)); err != nil {
 		return nil, session.Broken, err
 	}
-	beats := receive(stream)
+	// Heartbeats are read beside the handler, so that the host can end the stream while
+	// the client is silent. The handler's return makes Recv fail.
+	ended := make(chan streamEnd, 1)
+	go func() {
+		end := streamEnd{reason: session.Broken}
+		defer func() {
+			end.panicked = recover()
+			ended <- end
+		}()
+		end.reason, end.err = readHeartbeats(stream, first, lease)
+	}()
+	var end streamEnd
+	select {
+	case <-lease.Done():
+	case <-stream.Context().Done():
+	case end = <-ended:
+	}
+	switch {
+	case end.panicked != nil:
+		panic(end.panicked)
+	case end.reason == session.Goodbye:
+		return &donav1.RegisterAck{LeaseId: lease.LeaseID()}, end.reason, nil
+	case refusal.Is(lease.Err(), refusal.Unavailable):
+		return nil, session.ByHost, lease.Err()
+	case end.reason == session.Refused:
+		return nil, end.reason, end.err
+	case lease.Err() != nil:
+		return nil, session.Broken, lease.Err() // replaced or expired: nothing of it is left to end
+	case errors.Is(context.Cause(stream.Context()), errExpired):
+		return nil, session.ByHost, stream.Context().Err() // it will return with a new certificate
+	}
+	return nil, session.Broken, cmp.Or(end.err, stream.Context().Err())
+}
+
+type streamEnd struct {
+	reason   session.Reason
+	err      error
+	panicked any
+}
+
+func readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *donav1.EndpointHeartbeat, lease *session.Stream) (session.Reason, error) {
 	for {
-		select {
-		case <-lease.Done():
-			err := lease.Err()
-			if refusal.Is(err, refusal.Unavailable) {
-				return nil, session.ByHost, err
-			}
-			return nil, session.Broken, err // replaced or expired: nothing of it is left to end
-		case <-stream.Context().Done():
-			why := session.Broken
-			if errors.Is(context.Cause(stream.Context()), errExpired) {
-				why = session.ByHost // it is told to come again with a new certificate
-			}
-			return nil, why, stream.Context().Err()
-		case m := <-beats:
-			if errors.Is(m.err, io.EOF) {
-				return &donav1.RegisterAck{LeaseId: lease.LeaseID()}, session.Goodbye, nil
-			}
-			if m.err != nil {
-				return nil, session.Broken, m.err
-			}
-			if err := checkBeat(first, m.beat); err != nil {
-				return nil, session.Refused, err
-			}
-			if err := lease.Beat(stream.Context(), load(m.beat), m.beat); err != nil {
-				var refused *refusal.Error
-				if errors.As(err, &refused) {
-					return nil, session.Refused, err
-				}
-				// The store is not well; the lease stands and the next beat may work.
-			}
+		beat, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return session.Goodbye, nil
+		}
+		if err = cmp.Or(err, stream.Context().Err()); err != nil {
+			return session.Broken, err
+		}
+		if err := checkBeat(first, beat); err != nil {
+			return session.Refused, err
+		}
+		// After an error of the store the lease remains, and the next heartbeat may work.
+		if rejected, ok := errors.AsType[*refusal.Error](lease.Submit(stream.Context(), load(beat), beat)); ok {
+			return session.Refused, rejected
 		}
 	}
-}
-
-type received struct {
-	beat *donav1.EndpointHeartbeat
-	err  error
-}
-
-// receive reads the stream beside the handler, so that the host can end it while
-// the client is silent. It ends with the stream: a handler's return makes Recv
-// fail.
-func receive(stream donav1.ControlPlane_RegisterEndpointServer) <-chan received {
-	beats := make(chan received)
-	go func() {
-		for {
-			beat, err := stream.Recv()
-			select {
-			case beats <- received{beat, err}:
-			case <-stream.Context().Done():
-				return
-			}
-			if err != nil {
-				return
-			}
-		}
-	}()
-	return beats
 }
 
 func load(b *donav1.EndpointHeartbeat) session.Report {

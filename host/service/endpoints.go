@@ -374,6 +374,9 @@ type recent struct {
 }
 
 func recentCalls(calls *statev1.EndpointCalls, now time.Time) (r recent) {
+	if len(calls.Requests) == 0 {
+		return r
+	}
 	shift(calls, now)
 	var measured, sum uint64
 	for i := range calls.Requests {

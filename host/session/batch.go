@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -21,8 +23,7 @@ const (
 // this keeps the store's deep call stack off the goroutines of idle streams.
 type renewals struct {
 	all  []*renewal
-	done chan struct{}
-	err  error // set before done is closed
+	done chan struct{} // closed when each has its result
 }
 
 type batcher struct {
@@ -30,25 +31,10 @@ type batcher struct {
 	open *renewals
 }
 
-var errBatchPanic = errors.New("session: a heartbeat in the batch panicked")
-
-// renew stores a heartbeat. On a busy host a routine one waits briefly for others.
-func (r *Registry) renew(ctx context.Context, one *renewal, routine bool) error {
+func (r *Registry) busy() bool {
 	r.mu.Lock()
-	busy := len(r.streams) >= batchFrom
-	r.mu.Unlock()
-	if routine && busy {
-		one.mayDefer = true
-		// The wait ignores ctx, so that a heartbeat is never applied after its
-		// stream's End. The batch has its own deadline.
-		batch := r.enqueue(one)
-		<-batch.done
-		if batch.err == nil || errors.Is(batch.err, store.ErrUnavailable) {
-			return batch.err
-		}
-		// Retry alone: one endpoint's error must not affect the others.
-	}
-	return r.store.Update(ctx, store.Soft, one.apply)
+	defer r.mu.Unlock()
+	return len(r.streams) >= batchFrom
 }
 
 func (r *Registry) enqueue(one *renewal) *renewals {
@@ -70,18 +56,41 @@ func (r *Registry) commit(batch *renewals) {
 		r.batcher.open = nil
 	}
 	r.batcher.mu.Unlock()
-	defer func() {
-		if recover() != nil {
-			batch.err = errBatchPanic // the retry panics in the caller that caused it
+	all := batch.all
+	batch.all = nil // each stream keeps its last batch
+	defer close(batch.done)
+	err := r.applyAll(all)
+	var retries sync.WaitGroup
+	for _, one := range all {
+		if err == nil || errors.Is(err, store.ErrUnavailable) {
+			one.finishBatched(err)
+		} else { // one endpoint's error must not affect the others
+			retries.Go(func() { one.finishBatched(r.applyAll([]*renewal{one})) })
 		}
-		close(batch.done)
+	}
+	retries.Wait()
+}
+
+func (r *Registry) applyAll(all []*renewal) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.log.Error("a heartbeat panicked", "panic", p)
+			err = fmt.Errorf("session: heartbeat: %v", p)
+		}
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), batchTimeout)
 	defer cancel()
-	batch.err = r.store.Update(ctx, store.Soft, func(tx store.Tx) (err error) {
-		for _, one := range batch.all {
+	return r.store.Update(ctx, store.Soft, func(tx store.Tx) (err error) {
+		for _, one := range all {
 			err = cmp.Or(err, one.apply(tx)) // continue, so that misses share a round trip
 		}
 		return err
 	})
+}
+
+func (one *renewal) finishBatched(err error) {
+	one.err = one.finish(err)
+	if rejected, ok := errors.AsType[*refusal.Error](one.err); ok {
+		one.stream.stop(rejected)
+	}
 }

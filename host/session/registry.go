@@ -85,8 +85,9 @@ type Registry struct {
 	started  atomic.Bool
 	draining atomic.Bool
 
-	mu      sync.Mutex // guards streams; held for map work only
-	streams map[name]*Stream
+	mu           sync.Mutex // held for map work only
+	streams      map[name]*Stream
+	nextDeferred int64 // store clock before which no deferred renewal ends, in ms
 }
 
 // New returns a registry that accepts nothing before [Registry.Start].

@@ -1,9 +1,13 @@
 package session
 
 import (
+	"slices"
+	"time"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // renewal is one heartbeat on its way to the store.
@@ -14,12 +18,14 @@ type renewal struct {
 	mayDefer bool
 
 	result   string    // the metric's label
-	deferred *deferred // set if the lease was not written
+	deferred *deferred // set if the stored lease is not exact
+	err      error     // of a batched heartbeat
 }
 
-// deferred is a renewal that exists only in memory. A busy host does not write a lease
-// whose load is unchanged until its stored deadline is near. That is safe because only
-// the serving host expires a lease, and it uses the later of the two deadlines.
+// deferred is a renewal that exists only in memory. A busy host stores a deadline that
+// is several renewals ahead, and rewrites the lease only when its load changes or the real
+// deadline would pass the stored one. Only the serving host expires a lease, and it uses
+// the real deadline.
 type deferred struct {
 	deadlineMs           int64
 	sequence, heartbeats uint64
@@ -40,32 +46,90 @@ func (one *renewal) apply(tx store.Tx) error {
 		return nil
 	}
 	one.result, one.deferred = "renewed", nil
-	margin := r.rules.Heartbeat / 2
-	if r.shared { // other hosts should never find a live lease overdue
-		margin += r.rules.Heartbeat
-	}
-	canWait := one.mayDefer && !l.Detached && l.DeadlineMs > tx.Now().Add(margin).UnixMilli()
+	deadline, exact := tx.Now().Add(r.rules.TTL()).UnixMilli(), !one.mayDefer
+	covered := !l.Detached && l.DeadlineMs >= deadline
 	utilization, inFlight, capacity := l.Utilization, l.InFlight, l.Capacity
 	take(l, one.report)
 	l.Heartbeats++
-	l.Detached = false
-	l.DeadlineMs = tx.Now().Add(r.rules.TTL()).UnixMilli()
-	if canWait && l.Utilization == utilization && l.InFlight == inFlight && l.Capacity == capacity {
-		one.deferred = &deferred{l.DeadlineMs, l.Sequence, l.Heartbeats}
-	} else if err := saveLease(tx, l); err != nil {
-		return err
+	l.Detached, l.DeadlineMs = false, deadline
+	if !exact {
+		one.deferred = &deferred{deadline, l.Sequence, l.Heartbeats}
+		l.DeadlineMs = tx.Now().Add(r.horizon()).UnixMilli()
+	}
+	if exact || !covered || l.Utilization != utilization || l.InFlight != inFlight || l.Capacity != capacity {
+		if err := saveLease(tx, l); err != nil {
+			return err
+		}
 	}
 	return r.plane.Beat(tx, l, one.payload)
 }
 
-// deadline returns when a lease with the given stored deadline really expires.
-func (r *Registry) deadline(n name, storedMs int64) int64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if s := r.streams[n]; s != nil {
-		if d := s.deferred.Load(); d != nil {
-			return max(storedMs, d.deadlineMs)
+// finish records the outcome of the transaction that ran apply.
+func (one *renewal) finish(err error) error {
+	if err != nil {
+		return err
+	}
+	s := one.stream
+	s.registry.metrics.beats.WithLabelValues(one.result).Inc()
+	switch one.result {
+	case "late":
+		s.stop(replacedOrGone())
+		return s.Err()
+	case "renewed":
+		s.beats.Add(1)
+		s.deferred.Store(one.deferred)
+	}
+	return nil
+}
+
+// horizon is how far ahead a stored deadline may be. It ends before other hosts take
+// over the leases of a host that died, so it does not delay their expiry.
+func (r *Registry) horizon() time.Duration { return silentTTLs*r.rules.TTL() - r.rules.Heartbeat }
+
+// deadline returns when a lease really expires.
+func (r *Registry) deadline(l *statev1.Lease) int64 {
+	if s := r.stream(name{r.name, l.Scope, l.Id}, l.Generation); s != nil && !l.Detached {
+		if d := s.deferred.Load(); d != nil && d.heartbeats >= l.Heartbeats {
+			return d.deadlineMs
 		}
 	}
-	return storedMs
+	return l.DeadlineMs
+}
+
+// withDeferred adds the leases whose real deadline has passed to overdue index entries.
+func (r *Registry) withDeferred(stored []store.Entry, now int64) []store.Entry {
+	overdue := map[string]uint64{}
+	r.mu.Lock()
+	if now >= r.nextDeferred {
+		r.nextDeferred = now + r.rules.TTL().Milliseconds()/2 // before any new renewal ends
+		for _, s := range r.streams {
+			if d := s.deferred.Load(); d != nil {
+				r.nextDeferred = min(r.nextDeferred, d.deadlineMs)
+				if d.deadlineMs <= now {
+					overdue[s.name.member()] = uint64(d.deadlineMs)
+				}
+			}
+		}
+	}
+	r.mu.Unlock()
+	all := slices.DeleteFunc(slices.Clone(stored), func(e store.Entry) bool { return overdue[e.Member] != 0 })
+	for member, deadline := range overdue {
+		all = append(all, store.Entry{Member: member, Score: deadline})
+	}
+	slices.SortFunc(all, store.CompareEntries)
+	return all
+}
+
+// dropDeferred forgets the overdue renewals of a scope, except those of the leases in
+// kept. Their leases have ended or have moved to another stream.
+func (r *Registry) dropDeferred(scope string, ids []string, kept map[string]uint64, now int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range ids {
+		if s := r.streams[name{r.name, scope, id}]; s != nil && kept[id] != s.generation {
+			if d := s.deferred.Load(); d != nil && d.deadlineMs <= now {
+				s.deferred.CompareAndSwap(d, nil)
+			}
+		}
+	}
 }

@@ -106,9 +106,13 @@ func TestDeferredRenewals(t *testing.T) {
 					wg.Wait()
 				}
 			}
-			rounds(5)
-			if n := r.lease("e299").GetHeartbeats(); n != 3 {
-				t.Errorf("heartbeat %d was the last one written, want 3", n)
+			rounds(8)
+			if n := r.lease("e299").GetHeartbeats(); n != 1 {
+				t.Errorf("heartbeat %d was the last one written, want 1", n)
+			}
+			rounds(4)
+			if l := r.lease("e299"); l.GetDeadlineMs() < time.Now().Add(ttl).UnixMilli() {
+				t.Errorf("the stored deadline was not extended: %v", l)
 			}
 			if streams = streams[:299]; crash {
 				r.stop()

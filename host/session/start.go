@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -47,17 +46,8 @@ func (r *Registry) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("session: start: %w", err)
 	}
-	// A crash loses deferred renewals. Assume that every lease had as many as possible.
-	var lost time.Duration
-	leases := 0
-	for _, ids := range scopes {
-		leases += len(ids)
-	}
-	if leases >= batchFrom {
-		lost = r.rules.TTL() - r.rules.Heartbeat
-	}
 	if err := eachScope(slices.Sorted(maps.Keys(scopes)), func(scope string) error {
-		return r.remember(ctx, scope, scopes[scope], lost)
+		return r.remember(ctx, scope, scopes[scope])
 	}); err != nil {
 		return fmt.Errorf("session: start: %w", err)
 	}
@@ -67,7 +57,7 @@ func (r *Registry) Start(ctx context.Context) error {
 	return nil
 }
 
-func (r *Registry) remember(ctx context.Context, scope string, ids []string, lost time.Duration) error {
+func (r *Registry) remember(ctx context.Context, scope string, ids []string) error {
 	return r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		leases, err := r.leases(tx, scope, ids)
 		if err != nil {
@@ -86,9 +76,8 @@ func (r *Registry) remember(ctx context.Context, scope string, ids []string, los
 			if !l.Remembered {
 				fresh++
 			}
-			if !l.Detached && lost > 0 {
-				l.DeadlineMs = min(l.DeadlineMs+lost.Milliseconds(), tx.Now().Add(r.rules.TTL()).UnixMilli())
-			}
+			// The real deadline of a deferred renewal is lost; this is its upper bound.
+			l.DeadlineMs = min(l.DeadlineMs, tx.Now().Add(r.rules.TTL()).UnixMilli())
 			l.Remembered, l.Detached = true, true
 			if err := saveLease(tx, l); err != nil {
 				return err

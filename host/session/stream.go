@@ -13,19 +13,20 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// A Stream is one client stream and its registration. Beat is called by one
-// goroutine at a time; End once, at the end, by whoever leaves the stream; Done
-// and Err by anyone.
+// A Stream is one client stream and its registration. Its methods may be called
+// concurrently; End must be called once.
 type Stream struct {
 	registry   *Registry
 	name       name
 	generation uint64
 	leaseID    string
 
-	allow bucket // heartbeats; only Beat touches it
-	beats uint64 // only Beat and End touch it
+	mu     sync.Mutex // orders heartbeats and End
+	allow  bucket     // heartbeats
+	queued *renewals  // the batch with the last heartbeat, if any
 
-	deferred atomic.Pointer[deferred] // the last renewal, unless it was written
+	beats    atomic.Uint64
+	deferred atomic.Pointer[deferred] // nil if the stored lease is exact
 
 	once sync.Once
 	done chan struct{}
@@ -72,31 +73,53 @@ func (s *Stream) stop(why *refusal.Error) {
 // stream's; after either the stream has to end. Any other error is the store's:
 // the lease stands, and the next heartbeat may work.
 func (s *Stream) Beat(ctx context.Context, rep Report, payload proto.Message) error {
-	if err := s.Err(); err != nil {
+	one := &renewal{stream: s, report: rep, payload: payload}
+	batch, err := s.submit(ctx, one)
+	if batch == nil {
 		return err
 	}
-	r := s.registry
+	<-batch.done
+	return one.err
+}
+
+// Submit is Beat without waiting for a heartbeat that a busy host batches. If such a
+// heartbeat is rejected, Done is closed.
+func (s *Stream) Submit(ctx context.Context, rep Report, payload proto.Message) error {
+	_, err := s.submit(ctx, &renewal{stream: s, report: rep, payload: payload})
+	return err
+}
+
+// submit stores a heartbeat, or returns the batch that will.
+func (s *Stream) submit(ctx context.Context, one *renewal) (*renewals, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	now := time.Now()
+	s.awaitQueued()
+	if err := s.Err(); err != nil {
+		return nil, err
+	}
+	r := s.registry
 	// An early heartbeat usually announces a drain or a failure.
 	routine := now.Sub(s.allow.last) >= r.rules.Heartbeat/2
 	if !s.allow.take(now) {
 		r.metrics.beats.WithLabelValues("flood").Inc()
-		return refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.allow.rate))
+		return nil, refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.allow.rate))
 	}
-	one := &renewal{stream: s, report: rep, payload: payload}
-	if err := r.renew(ctx, one, routine); err != nil {
-		return err
+	if routine && r.busy() {
+		one.mayDefer = true
+		s.queued = r.enqueue(one)
+		return s.queued, nil
 	}
-	r.metrics.beats.WithLabelValues(one.result).Inc()
-	switch one.result {
-	case "late":
-		s.stop(replacedOrGone())
-		return s.Err()
-	case "renewed":
-		s.beats++
-		s.deferred.Store(one.deferred)
+	return nil, one.finish(r.store.Update(ctx, store.Soft, one.apply))
+}
+
+// awaitQueued keeps a heartbeat from being applied after a later one or after End. The
+// batch has its own deadline. The caller holds mu.
+func (s *Stream) awaitQueued() {
+	if s.queued != nil {
+		<-s.queued.done
+		s.queued = nil
 	}
-	return nil
 }
 
 // load reads the lease; nil when it is gone or belongs to another stream.
@@ -115,7 +138,9 @@ func (s *Stream) load(tx store.ReadTx) (*statev1.Lease, error) {
 // for ByHost. The end of a stream that was replaced changes nothing.
 func (s *Stream) End(ctx context.Context, reason Reason) (beats uint64, err error) {
 	r := s.registry
-	defer r.forget(s)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.awaitQueued()
 	if reason == Broken && r.draining.Load() {
 		reason = ByHost // a stopping host breaks its streams itself
 	}
@@ -148,7 +173,13 @@ func (s *Stream) End(ctx context.Context, reason Reason) (beats uint64, err erro
 		r.frozen(s.name.scope, froze)
 	}
 	s.stop(refusal.New(refusal.Aborted, "the stream has ended"))
-	return s.beats, err
+	if err != nil && s.deferred.Load() != nil {
+		// The sweep still needs the real deadline, until the stored one has passed.
+		time.AfterFunc(r.horizon(), func() { r.forget(s) })
+	} else {
+		r.forget(s)
+	}
+	return s.beats.Load(), err
 }
 
 // breakOff ends a lease whose stream broke, or leaves it to the sweep when a

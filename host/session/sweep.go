@@ -154,9 +154,9 @@ func (r *Registry) due(tx store.ReadTx, now int64) (due map[string][]string, hel
 	due = make(map[string][]string)
 	freezes := []string{freezeKey(r.name, WholePlane)}
 	oldest := make(map[string]int64)
-	for _, e := range entries {
+	for _, e := range r.withDeferred(entries, now) {
 		n, ok := parseMember(e.Member)
-		if !ok || n.plane != r.name || r.deadline(n, int64(e.Score)) > now {
+		if !ok || n.plane != r.name {
 			continue
 		}
 		if len(due[n.scope]) == 0 {
@@ -230,8 +230,10 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 	var now int64
 	var ended []*statev1.Lease
 	var froze *statev1.Freeze
+	kept := map[string]uint64{} // generations by ID
 	err = r.store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		ended, held, more = nil, 0, false
+		clear(kept)
 		sc, counts, f, err := r.scene(tx, scope)
 		if err != nil {
 			return err
@@ -246,12 +248,14 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 		}
 		deadlines := make([]int64, len(leases))
 		for i, l := range leases {
-			deadlines[i] = r.deadline(name{r.name, scope, l.GetId()}, l.GetDeadlineMs())
+			deadlines[i] = r.deadline(l)
+			kept[l.GetId()] = l.GetGeneration()
 		}
 		j := Judge(r.rules, sc, deadlines)
 		held, more = j.Held, len(j.End) > endsPerTx
 		for _, i := range j.End[:min(len(j.End), endsPerTx)] {
 			ended = append(ended, leases[i])
+			delete(kept, leases[i].GetId())
 		}
 		if f := r.noted(j, sc); f != nil {
 			if j.Freeze != nil {
@@ -271,6 +275,7 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 		return 0, false, err
 	}
 	r.see(now) // a long sweep is not a pause; this transaction has recorded any real one
+	r.dropDeferred(scope, ids, kept, now)
 	if froze != nil {
 		r.frozen(scope, froze)
 	}

@@ -43,6 +43,7 @@ func (e *Engine) run(calls []*call) (rest []*call) {
 			if epoch := e.remote.Epoch(); pinned == nil || pinned.epoch != epoch {
 				pinned = newPinned(e.cache, epoch)
 			}
+			pinned.pinHits = b.eager
 			b.src, b.base = pinned, pinned.revision()
 			b.union.Epoch, b.union.Conflicts = pinned.epoch, conflicts
 			b.union.Reads = make(map[string]uint64)

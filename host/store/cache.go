@@ -72,6 +72,7 @@ type pinned struct {
 	cache   *cache // nil in a View
 	epoch   uint64
 	rev     uint64
+	pinHits bool // keep cached records too: a fetch during a run may evict them
 	records recordSet
 	known   Answer // all but the records
 	miss    Query
@@ -108,7 +109,9 @@ func (p *pinned) get(key string) (Record, bool) {
 		r, ok := p.cache.records[key]
 		p.cache.mu.Unlock()
 		if ok {
-			p.records.put(key, overlayRecord{Record: r})
+			if p.pinHits {
+				p.records.put(key, overlayRecord{Record: r})
+			}
 			return r, true
 		}
 	}
