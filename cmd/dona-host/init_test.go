@@ -33,6 +33,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -403,6 +404,15 @@ func TestInitBadInput(t *testing.T) {
 	path, _, _ := strings.Cut(rest, "\n")
 	if said, err := exec.Command("sh", "-c", "cd "+path+" && ls").CombinedOutput(); err != nil || !strings.Contains(string(said), "cert.pem") {
 		t.Errorf("%s: %v\n%s", path, err, said)
+	}
+}
+
+func TestInitSavesEveryRedisSetting(t *testing.T) {
+	t.Parallel()
+	for _, s := range config.Settings() {
+		if strings.HasPrefix(s.Key, "store.redis.") && !strings.Contains(initFlagHelp(), "--"+s.Flag+"\n") {
+			t.Errorf("init does not accept --%s", s.Flag)
+		}
 	}
 }
 
