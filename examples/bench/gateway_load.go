@@ -84,7 +84,7 @@ func (l *load) open(o order) error {
 	ops := map[string]func(*loadClient) error{"get": (*loadClient).get, "exchange": (*loadClient).exchange, "connect": (*loadClient).connect, "idle": nil}
 	do, known := ops[o.Do]
 	if !known {
-		return fmt.Errorf("nobody knows how to %q", o.Do)
+		return fmt.Errorf("unknown operation %q", o.Do)
 	}
 	l.do = do
 	for range o.Conns {

@@ -242,7 +242,7 @@ func startRows(ctx context.Context, host *plugins.Host) ([]row, error) {
 	}
 	return []row{
 		{"start: process, handshake, Describe, first health", m[0], m[1], "ms", "bare go-plugin: process, handshake, first call", 0, false, nil},
-		{fmt.Sprintf("start of %d plugins at once, until the last is ready", crowd), together, 0, "ms", "", 0, false, nil},
+		{fmt.Sprintf("start of %d plugins concurrently, until the last is ready", crowd), together, 0, "ms", "", 0, false, nil},
 		{fmt.Sprintf("memory of one of %d plugins of one program (PSS)", crowd), memory, 0, "MiB", "", 0, false, nil},
 	}, nil
 }

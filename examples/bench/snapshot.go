@@ -235,7 +235,7 @@ func startReaders(env, args string) (*readers, error) {
 // line is what the process says next.
 func (r *readers) line() (string, error) {
 	if !r.words.Scan() {
-		return "", errors.New("a process of this program has ended, though nobody told it to")
+		return "", errors.New("a child process exited unexpectedly")
 	}
 	return r.words.Text(), nil
 }

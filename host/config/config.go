@@ -181,7 +181,7 @@ func Settings() []Setting {
 			Help: "listen address for the HTTP API, /metrics, /healthz and /readyz (HTTPS; HTTP with --dev)",
 			set:  address(func(c *Config) *string { return &c.HTTPListen })},
 		{Key: "http.ops_listen", Flag: "http-ops-listen", Default: "",
-			Help: "additional plain HTTP loopback address for /metrics, /healthz and /readyz",
+			Help: "additional plain HTTP loopback address for /metrics, /healthz, /readyz and extraction",
 			set: func(c *Config, v string) error {
 				if v == "" {
 					c.OpsListen = ""

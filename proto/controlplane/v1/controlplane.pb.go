@@ -1382,7 +1382,7 @@ type Routing struct {
 	CheckTargets  []string               `protobuf:"bytes,8,rep,name=check_targets,json=checkTargets,proto3" json:"check_targets,omitempty"`
 	Resolve       Resolve                `protobuf:"varint,9,opt,name=resolve,proto3,enum=controlplane.v1.Resolve" json:"resolve,omitempty"`
 	Stickiness    *Stickiness            `protobuf:"bytes,10,opt,name=stickiness,proto3" json:"stickiness,omitempty"`
-	// Response statuses that rest a proxy for this routing. Sent only with accept_bans.
+	// Response statuses that suspend a proxy for this routing. Sent only with accept_bans.
 	BanStatuses   []uint32             `protobuf:"varint,11,rep,packed,name=ban_statuses,json=banStatuses,proto3" json:"ban_statuses,omitempty"`
 	BanDuration   *durationpb.Duration `protobuf:"bytes,12,opt,name=ban_duration,json=banDuration,proto3" json:"ban_duration,omitempty"` // absent = the worker's ejection backoff
 	unknownFields protoimpl.UnknownFields

@@ -82,7 +82,7 @@ type HostAdminClient interface {
 	// Audit: `plugin.reset`, written before the reset.
 	ResetPlugin(ctx context.Context, in *PluginRequest, opts ...grpc.CallOption) (*PluginStatus, error)
 	// Streams a plugin's recent log lines and, with follow, new ones. A slow reader loses
-	// lines and is told how many.
+	// lines; the stream reports how many.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the kind or name is invalid, or last exceeds 1,000.
@@ -478,7 +478,7 @@ type HostAdminServer interface {
 	// Audit: `plugin.reset`, written before the reset.
 	ResetPlugin(context.Context, *PluginRequest) (*PluginStatus, error)
 	// Streams a plugin's recent log lines and, with follow, new ones. A slow reader loses
-	// lines and is told how many.
+	// lines; the stream reports how many.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the kind or name is invalid, or last exceeds 1,000.

@@ -107,7 +107,7 @@ diff found changes, 130 interrupted.`
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()
 	f.StringVar(&a.target, "host", "", "host address as host:port, or a comma-separated list to use the first reachable one (default $DONA_HOST, else "+defaultHost+")")
-	f.StringVar(&a.identity, "identity", "", "directory with cert.pem, key.pem and bundle.pem for mTLS (default $DONA_IDENTITY, else plaintext)")
+	f.StringVar(&a.identity, "identity", "", "directory with cert.pem, key.pem and bundle.pem for mTLS (default $DONA_IDENTITY, then $SPIFFE_ENDPOINT_SOCKET, else plaintext)")
 	f.StringVar(&a.apiTokenFile, "api-token-file", "", "file with an API token for the host's HTTPS listener (default: the token in $DONA_API_TOKEN)")
 	f.StringVar(&a.caFile, "ca-file", "", "CA certificates that verify the host when you use a token (default $DONA_CA_FILE)")
 	f.BoolVar(&a.json, "json", false, "print one JSON object; with --watch, one per line")

@@ -189,7 +189,7 @@ func (a *app) storeBackupCommand() *cobra.Command {
 	var archiveOnly bool
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Back up the embedded store of a running host",
+		Short: "Back up the embedded store and the audit archive of a running host",
 		Long: `Back up the embedded store of a running host to a new file. The backup includes the
 latest durable write and the archived audit segments. The file appears only when it is
 complete, with mode 0600. Copy the CA key and the attestation key separately.
@@ -300,8 +300,8 @@ so that no version is reused and clients accept the restored state as newer.
   mv /var/lib/dona/store.db /var/lib/dona/store.db.old
   dona store restore backup.db --data-dir /var/lib/dona
 
-For Redis, install the dump as appendonly.aof, start the server, and run
-"dona store adopt" against one host. Restoring an --archive-only backup adds its
+For Redis, install the dump as appendonly.aof and start the server. If a host reports
+a foreign store, run "dona store adopt" against it. Restoring an --archive-only backup adds its
 segments to DIR and changes nothing else.`,
 		Args: positional("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -409,7 +409,7 @@ func (a *app) caStepCommand(step donav1.RolloverCARequest_Step, name, short, lon
 	}
 	switch step {
 	case donav1.RolloverCARequest_STEP_PREPARE:
-		cmd.Flags().BoolVar(&request.Existing, "existing", false, "use the CA that you copied into the host's ca directory instead of generating one")
+		cmd.Flags().BoolVar(&request.Existing, "existing", false, "use the CA in identity.next_ca_cert or in the host's ca directory instead of generating one")
 	case donav1.RolloverCARequest_STEP_RETIRE:
 		cmd.Flags().BoolVar(&request.Force, "force", false, "do not wait for admin SVIDs; admins who have not renewed since activation lose access")
 	}
