@@ -42,6 +42,8 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 func changed[M proto.Message](base, next []*item[M]) (put []M, removed []string) {
 	for len(base) > 0 || len(next) > 0 {
 		switch {
+		case len(base) > 0 && len(next) > 0 && base[0] == next[0]:
+			base, next = base[1:], next[1:]
 		case len(next) == 0 || len(base) > 0 && base[0].id < next[0].id:
 			removed = append(removed, base[0].id)
 			base = base[1:]
@@ -49,7 +51,7 @@ func changed[M proto.Message](base, next []*item[M]) (put []M, removed []string)
 			put = append(put, next[0].message)
 			next = next[1:]
 		default:
-			if base[0] != next[0] && !proto.Equal(base[0].message, next[0].message) {
+			if !proto.Equal(base[0].message, next[0].message) {
 				put = append(put, next[0].message)
 			}
 			base, next = base[1:], next[1:]

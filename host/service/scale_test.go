@@ -86,6 +86,21 @@ func TestBackgroundReadsFollowChanges(t *testing.T) {
 	}
 }
 
+// The plugin receives every endpoint, so its total work must not grow with their number.
+func TestChurnCompilesLargeServicesLessOften(t *testing.T) {
+	withBackground(t, 1, 2000, func(t *testing.T, b *background) {
+		for i := range 40 {
+			b.end(fmt.Sprint("e", i))
+			time.Sleep(250 * time.Millisecond)
+		}
+		time.Sleep(2 * time.Second)
+		n := b.compiler.count()
+		if last := len(b.compiler.calls[n-1].Candidates); n > 7 || last != 1960 {
+			t.Errorf("%d compilations, the last with %d candidates; want at most 7 and 1960", n, last)
+		}
+	})
+}
+
 func TestSlowStartCompilesRarely(t *testing.T) {
 	withBackground(t, 1, 10, func(t *testing.T, b *background) {
 		for i := range 90 {

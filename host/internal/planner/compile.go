@@ -73,7 +73,8 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	if err != nil {
 		return 0, err
 	}
-	h.strategy, h.candidates, h.weighted = in.Strategy, len(in.Candidates), hasWeights(stored.plan.Plan)
+	h.strategy, h.candidates = in.Strategy, len(in.Candidates)
+	h.notePlan(stored.plan.Plan)
 	if h.candidates == 0 {
 		return 0, nil
 	}
@@ -112,13 +113,9 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	if err := p.save(ctx, scope, claim, next, want.encode(), refresh); err != nil {
 		return 0, err
 	}
-	h.weighted = hasWeights(plan)
+	h.notePlan(plan)
 	h.verify(want)
 	return refresh, nil
-}
-
-func hasWeights(plan *donav1.Plan) bool {
-	return plan == nil || len(plan.Weights) > 0 || len(plan.GroupWeights) > 0
 }
 
 func (h *history) verify(d digests) {

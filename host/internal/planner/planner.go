@@ -89,6 +89,9 @@ const (
 	// candidateDelay spaces the compilations of a large scope. A plugin receives every
 	// candidate, so this keeps the CPU share under churn independent of the scope's size.
 	candidateDelay = 100 * time.Microsecond
+	// genericDelay replaces candidateDelay, up to reweighDelay in total, for a plan that
+	// names no candidate or group. Clients apply such a plan to new endpoints as it is.
+	genericDelay = time.Millisecond
 )
 
 // scope is the schedule of one service or routing.
@@ -105,10 +108,25 @@ type history struct {
 	strategy   string
 	candidates int
 	weighted   bool              // the plan has weights, or is not known
+	generic    bool              // the plan has neither weights nor tiers
 	failed     bool              // the plugin returned no plan
 	verified   digests           // with which the plan was last compiled here or found current
 	yielded    time.Time         // when a compilation was left to a host with another plugin version
 	yieldedTo  *statev1.Planning // the record at that time
+}
+
+func (h *history) notePlan(plan *donav1.Plan) {
+	h.weighted = plan == nil || len(plan.Weights) > 0 || len(plan.GroupWeights) > 0
+	h.generic = !h.weighted && len(plan.GroupTiers) == 0
+}
+
+// spacing is the minimum time between two compilations.
+func (h *history) spacing() time.Duration {
+	n := time.Duration(h.candidates)
+	if h.generic && !h.failed {
+		return max(n*candidateDelay, min(n*genericDelay, reweighDelay))
+	}
+	return n * candidateDelay
 }
 
 type result struct {
@@ -217,7 +235,7 @@ func (p *planner) takeDue(limit int) (taken []*scope) {
 func (p *planner) finish(r result) {
 	s := r.scope
 	s.running, s.history = false, r.history
-	s.notBefore = s.started.Add(max(p.Interval/2, time.Duration(s.history.candidates)*candidateDelay))
+	s.notBefore = s.started.Add(max(p.Interval/2, s.history.spacing()))
 	if r.again > 0 && p.scopes[s.name] == s {
 		p.schedule(s, time.Now().Add(r.again))
 	}
