@@ -57,7 +57,7 @@ func decisionJob() ([]row, error) {
 		}
 		rows = append(rows, r)
 	}
-	rows = append(rows, row{"10,000 vs. 1,000 endpoints", byEndpoints[10_000], byEndpoints[1000], "ns", "ours at 1,000", 1.2, false, nil})
+	rows = append(rows, row{"10,000 vs. 1,000 endpoints", byEndpoints[10_000], byEndpoints[1000], "ns", "1,000 endpoints", 1.2, false, nil})
 	return append(rows, parallel...), nil
 }
 
@@ -84,7 +84,7 @@ func parallelDecisions(decider func() func()) ([]row, error) {
 	if err != nil || runtime.NumCPU() < 2 {
 		return nil, err
 	}
-	return []row{{"1,000 endpoints, 2 goroutines", m[0], m[1], "/s", "ours with 1", 1.6, true, nil}}, nil
+	return []row{{"1,000 endpoints, 2 goroutines", m[0], m[1], "/s", "1 goroutine", 1.6, true, nil}}, nil
 }
 
 // decider returns how a goroutine gets one whole decision of the SDK over a snapshot

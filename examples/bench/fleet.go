@@ -26,9 +26,10 @@ var (
 	fleetStores   = flag.String("stores", "embedded,redis", "fleet: stores to run them on")
 	fleetScale    = flag.Float64("scale", 1, "fleet: factor for all sizes, 0.01 to 1")
 	fleetDuration = flag.Duration("duration", 10*time.Minute, "fleet: length of the reports measurement; use whole minutes, the audit summary interval")
-	fleetSample   = flag.Duration("sample", 30*time.Second, "fleet: length of the other CPU measurements")
+	fleetSample   = flag.Duration("sample", time.Minute, "fleet: length of the other CPU measurements")
 	fleetWarmUp   = flag.Duration("warmup", slowStart, "fleet: wait before measuring; the default outlasts slow start")
 	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd and release 0.1.0")
+	fleetPerBatch = flag.Bool("audit-per-batch", false, "fleet: write audit entries for every report instead of summaries")
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")
 )
 

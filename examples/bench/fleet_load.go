@@ -54,6 +54,7 @@ func (s *site) configure(service string, flags int) error {
 	err := retry(fleetPatience, 250*time.Millisecond, func(ctx context.Context) error {
 		_, err := s.admin.SetServicePolicy(ctx, &donav1.SetServicePolicyRequest{
 			Service: service, Residency: &donav1.ResidencyPolicy{AllowedRegions: []string{fleetRegion}, RuleId: "eu-only"},
+			AuditPerBatch: fleetPerBatch,
 		})
 		return err
 	})

@@ -18,6 +18,7 @@ type reportFigures struct {
 	clients                 int
 	calls, entries          float64 // per second
 	dropped, storeMB        float64
+	bytesPerEntry           float64 // of the whole store
 	decided, attested, lost float64 // over the whole run, including a kill
 }
 
@@ -63,6 +64,9 @@ func fleetReports(store string) ([]row, string, error) {
 		{work: "audit entries", ours: large.entries, peer: small.entries, unit: "/s", what: smaller, limit: 1.2},
 		{work: "store size", ours: large.storeMB, peer: small.storeMB, unit: "MB", what: smaller},
 	}
+	if *fleetPerBatch {
+		rows = append(rows, row{work: "store size per audit entry", ours: large.bytesPerEntry, unit: "bytes"})
+	}
 	if store == "redis" {
 		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: smaller})
 	}
@@ -100,6 +104,7 @@ func (f *reportFigures) measure(s *site, store string, services int) error {
 	if f.storeMB, err = s.storeSize(); err != nil {
 		return err
 	}
+	f.bytesPerEntry = f.storeMB * 1e6 / after
 	if n := t.failed.Load(); n > 0 {
 		return fmt.Errorf("%d picks failed", n)
 	}

@@ -51,7 +51,7 @@ var behaviours = []behaviour{
 		case a.reset:
 			return a.status() + ", then a reset"
 		case a.closed:
-			return a.status() + ", then an end"
+			return a.status() + ", then EOF"
 		}
 		return a.status() + ", stays open"
 	}},
@@ -100,13 +100,13 @@ func echoes(word string) func(a *reaction) string {
 		_, body, _ := strings.Cut(a.text, "\r\n\r\n")
 		switch {
 		case body == word && a.closed:
-			return "come back, then the end"
+			return "echoed, then EOF"
 		case body == word:
-			return "come back"
+			return "echoed"
 		case body == "":
-			return a.status() + ", nothing comes back"
+			return a.status() + ", no data"
 		}
-		return fmt.Sprintf("%.40q comes back", body)
+		return fmt.Sprintf("received %.40q", body)
 	}
 }
 

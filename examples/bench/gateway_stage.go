@@ -82,7 +82,7 @@ func newStage() (s *stage, err error) {
 		return s, err
 	}
 	s.proxies = []*contender{
-		{name: "ours", start: s.startOurs},
+		{name: "Dodona", start: s.startOurs},
 		{name: "HAProxy", start: s.startHAProxy},
 		{name: "Squid", start: s.startSquid},
 		{name: "net/http + goproxy", start: s.startReference},

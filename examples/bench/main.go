@@ -172,7 +172,7 @@ func table(j job, rows []row, more string, named bool) string {
 	for _, r := range rows {
 		peer, ratio := "", ""
 		if r.peer != 0 {
-			peer, ratio = figure(r.peer)+" "+r.unit, fmt.Sprintf("%.2f", r.ratio())
+			peer, ratio = figure(r.peer)+" "+r.unit, fmt.Sprintf("%.*f", ratioDigits(r.ratio()), r.ratio())
 			if r.pairs != nil {
 				ratio += fmt.Sprintf(" (%.2f to %.2f)", r.pairs.least, r.pairs.most)
 			}
@@ -254,4 +254,12 @@ func kernel() string {
 	words := strings.Fields(string(out))
 	release, _, _ := strings.Cut(words[1], "-")
 	return words[0] + " " + release
+}
+
+// ratioDigits keeps a small ratio from printing as zero.
+func ratioDigits(ratio float64) int {
+	if ratio < 0.01 {
+		return 3
+	}
+	return 2
 }

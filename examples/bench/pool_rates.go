@@ -115,7 +115,7 @@ func reportRows() ([]row, error) {
 			return nil, err
 		}
 		rows = append(rows,
-			row{fmt.Sprintf("runtime reports of %d counters by %d workers, %s, soft", counters, reporters, c.name), m[0], c.goal, "/s", "the goal", 1, true, nil},
+			row{fmt.Sprintf("runtime reports of %d counters by %d workers, %s, best-effort", counters, reporters, c.name), m[0], c.goal, "/s", "the goal", 1, true, nil},
 			row{work: "the same", ours: median(each), unit: "µs host CPU per report"})
 		if p.server != nil {
 			rows = append(rows, row{work: "the same", ours: median(servers), unit: "µs Redis CPU per report"})
@@ -213,7 +213,7 @@ func extractRows() ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{work: fmt.Sprintf("extractions of one proxy by %d callers, %s, hard", extractors, name), ours: m[0], unit: "/s"})
+		rows = append(rows, row{work: fmt.Sprintf("extractions of one proxy by %d callers, %s, durable", extractors, name), ours: m[0], unit: "/s"})
 	}
 	return rows, nil
 }

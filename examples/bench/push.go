@@ -73,10 +73,10 @@ type side struct {
 }
 
 var (
-	oursDelta = side{"ours", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, true) }}
-	oursFull  = side{"ours, full snapshots", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, false) }}
+	oursDelta = side{"Dodona", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, true) }}
+	oursFull  = side{"Dodona, full snapshots", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, false) }}
 	peerDelta = side{"go-control-plane, linear cache, delta", func(w, n, each int) (*pusher, error) { return newLinear(w, n, each) }}
-	peerTuned = side{"the same at our transport options", func(w, n, each int) (*pusher, error) {
+	peerTuned = side{"the same with Dodona's transport options", func(w, n, each int) (*pusher, error) {
 		return newLinear(w, n, each, snapshot.ServerOptions()[1:]...)
 	}}
 	peerFull = side{"go-control-plane, snapshot cache", newSnapshots}
@@ -143,7 +143,7 @@ func memoryRows() (rows []row, err error) {
 		if small == 0 {
 			small = ours
 		} else {
-			rows = append(rows, row{"the same, vs. 200", ours, small, unit, "ours at 200", 1.05, false, nil})
+			rows = append(rows, row{"the same, vs. 200", ours, small, unit, "Dodona at 200", 1.05, false, nil})
 		}
 	}
 	return rows, nil
@@ -183,7 +183,7 @@ func pushRows() (rows []row, err error) {
 		return nil, err
 	}
 	rows = append(rows,
-		row{"one of 2,000 endpoints changes, vs. 200", large.cpu, m[0].cpu, cpuUnit, "ours at 200", 1.25, false, nil})
+		row{"one of 2,000 endpoints changes, vs. 200", large.cpu, m[0].cpu, cpuUnit, "Dodona at 200", 1.25, false, nil})
 	if m, err = measurePushes(200, 10, (*pusher).push, oursFull, peerFull); err != nil {
 		return nil, err
 	}

@@ -38,10 +38,10 @@ func redisJob() ([]row, error) {
 		work     string
 		goal     float64
 	}{
-		{[]string{"--appendonly", "no"}, store.Soft, 1, "1 caller, soft, records cached", 0.75},
-		{[]string{"--appendonly", "no"}, store.Soft, 64, "64 callers, soft, records cached", 0},
-		{[]string{"--appendonly", "yes", "--appendfsync", "always"}, store.Hard, 1, "1 caller, hard, fsync by the server", 0},
-		{[]string{"--appendonly", "yes", "--appendfsync", "always"}, store.Hard, 64, "64 callers, hard, fsync by the server", 0},
+		{[]string{"--appendonly", "no"}, store.Soft, 1, "1 caller, best-effort, records cached", 0.75},
+		{[]string{"--appendonly", "no"}, store.Soft, 64, "64 callers, best-effort, records cached", 0},
+		{[]string{"--appendonly", "yes", "--appendfsync", "always"}, store.Hard, 1, "1 caller, durable, fsync by the server", 0},
+		{[]string{"--appendonly", "yes", "--appendfsync", "always"}, store.Hard, 64, "64 callers, durable, fsync by the server", 0},
 	} {
 		m, err := redisTurns(c.settings, c.d, c.callers)
 		if err != nil {
@@ -120,7 +120,7 @@ func redisCounters() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []row{{countersWork + ", soft", m[0], m[1], "/s", "plain Lua script, one hash field per counter", 0, true, nil}}, nil
+	return []row{{countersWork + ", best-effort", m[0], m[1], "/s", "plain Lua script, one hash field per counter", 0, true, nil}}, nil
 }
 
 // twoHosts measures how long a change on one host takes until all watchers of another

@@ -89,7 +89,7 @@ func storeJob() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows = append(rows, row{work: "64 callers, soft", ours: m[0], unit: "/s"})
+	rows = append(rows, row{work: "64 callers, best-effort", ours: m[0], unit: "/s"})
 	m, err = turns(repeats, side(1, countersOp(ours, store.Hard)), side(1, func(caller int) error {
 		return plain.Update(func(tx *bbolt.Tx) error {
 			b := tx.Bucket(bucket)

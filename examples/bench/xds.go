@@ -36,7 +36,7 @@ func xdsJob() (rows []row, err error) {
 		return newPeerADS(w, endpoints, snapshot.ServerOptions()[1:]...)
 	}}
 	for _, endpoints := range []int{20, 200} {
-		m, err := measurePushes(1, endpoints, pushAndAcknowledge, side{"ours", newADS}, peer, tuned)
+		m, err := measurePushes(1, endpoints, pushAndAcknowledge, side{"Dodona", newADS}, peer, tuned)
 		if err != nil {
 			return nil, err
 		}
