@@ -109,11 +109,19 @@ const within = 10 * time.Second
 // hosts (host:port, separated by commas) that gives one. The error is the last one's.
 func Renew(ctx context.Context, hosts string, source Source) (s *SVID, err error) {
 	for address := range strings.SplitSeq(hosts, ",") {
-		if s, err = renewAt(ctx, strings.TrimSpace(address), source); err == nil || ctx.Err() != nil {
+		s, failed := renewAt(ctx, strings.TrimSpace(address), source)
+		if failed == nil {
+			return s, nil
+		}
+		// A host that is down says less about the cause than one that responded.
+		if err == nil || !strings.Contains(failed.Error(), "Error while dialing") {
+			err = failed
+		}
+		if ctx.Err() != nil {
 			break
 		}
 	}
-	return s, err
+	return nil, err
 }
 
 func renewAt(ctx context.Context, address string, source Source) (*SVID, error) {

@@ -4,6 +4,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,9 +13,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -97,13 +100,28 @@ func Ready(ctx context.Context, conn *grpc.ClientConn, another bool) error {
 			conn.Connect()
 		case connectivity.TransientFailure:
 			if !failed {
-				return ErrAway
+				return cmp.Or(lastFailure(conn), ErrAway)
 			}
 		case connectivity.Shutdown:
 			return ErrClosed
 		}
 		if !conn.WaitForStateChange(ctx, state) {
-			return fmt.Errorf("%w: %w", ErrAway, ctx.Err())
+			return cmp.Or(lastFailure(conn), fmt.Errorf("%w: %w", ErrAway, ctx.Err()))
 		}
 	}
+}
+
+// lastFailure returns ErrAway with the cause of the last failed attempt, such as a TLS
+// error, or nil. gRPC reveals it only in the error of a call, which is not sent.
+func lastFailure(conn *grpc.ClientConn) error {
+	if conn.GetState() != connectivity.TransientFailure {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+	defer cancel()
+	_, err := conn.NewStream(ctx, &grpc.StreamDesc{}, "/grpc.health.v1.Health/Check")
+	if s := status.Convert(err); s.Code() == codes.Unavailable {
+		return fmt.Errorf("%w: %s", ErrAway, s.Message())
+	}
+	return nil
 }

@@ -1,0 +1,23 @@
+package identity_test
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+)
+
+func TestRenewPrefersTheErrorOfAHostThatResponds(t *testing.T) {
+	untrusted, down := httptest.NewTLSServer(nil), httptest.NewServer(nil)
+	defer untrusted.Close()
+	down.Close()
+	a, b := untrusted.Listener.Addr().String(), down.Listener.Addr().String()
+	source := svidtest.NewCA(t, "example.org").Source("/svc/web")
+	for _, hosts := range []string{a + "," + b, b + "," + a} {
+		if _, err := identity.Renew(t.Context(), hosts, source); err == nil || !strings.Contains(err.Error(), "handshake failed") {
+			t.Errorf("%s: %v", hosts, err)
+		}
+	}
+}
