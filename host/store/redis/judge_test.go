@@ -146,3 +146,12 @@ func FuzzAnswers(f *testing.F) {
 		}
 	})
 }
+
+func TestBackupClientIsNotAReplica(t *testing.T) {
+	const info = "role:master\r\nconnected_slaves:2\r\n" +
+		"slave0:ip=127.0.0.1,port=0,state=wait_bgsave,offset=0,lag=0\r\n" +
+		"slave1:ip=127.0.0.1,port=6380,state=wait_bgsave,offset=0,lag=0\r\n"
+	if n := attachedOf(info); n != 1 {
+		t.Errorf("counted %d replicas, want 1", n)
+	}
+}

@@ -146,7 +146,7 @@ func (b *backend) inspect(ctx context.Context, c redis.Cmdable) (s server, err e
 		return s, fmt.Errorf("%w: the server is a replica, not the master", store.ErrUnavailable)
 	}
 	s.replicas = replicasOf(replication.Val())
-	s.attached, _ = strconv.Atoi(infoField(replication.Val(), "connected_slaves"))
+	s.attached = attachedOf(replication.Val())
 	s.backlog = infoField(replication.Val(), "repl_backlog_active") == "1"
 	s.usage = usageOf(memory.Val())
 	return s, s.settings(config, memory, persistence)
@@ -176,6 +176,13 @@ func versionOf(text string) (major, minor int) {
 // and still be counted, in seconds. The master itself takes it for connected for a
 // minute.
 const silent = 5
+
+// attachedOf counts the replicas in any state. A backup with redis-cli --rdb also
+// attaches, but announces no port and cannot be promoted.
+func attachedOf(info string) int {
+	n, _ := strconv.Atoi(infoField(info, "connected_slaves"))
+	return max(n-strings.Count(info, ",port=0,"), 0)
+}
 
 // replicasOf counts the replicas in an INFO answer that are in step and heard.
 func replicasOf(info string) (n int64) {
