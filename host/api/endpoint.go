@@ -94,6 +94,8 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 		return nil, session.ByHost, lease.Err()
 	case end.reason == session.Refused:
 		return nil, end.reason, end.err
+	case errors.Is(context.Cause(stream.Context()), errRevoked):
+		return nil, session.Refused, errRevoked // deliberate, so exempt from mass-failure protection
 	case lease.Err() != nil:
 		return nil, session.Broken, lease.Err() // replaced or expired: nothing of it is left to end
 	case errors.Is(context.Cause(stream.Context()), errExpired):

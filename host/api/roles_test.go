@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"fmt"
 	"net/http"
 	"path"
 	"slices"
@@ -256,4 +257,30 @@ func TestRevokedCertificateOnEveryTransport(t *testing.T) {
 		}
 	}
 	s.createServices("other") // other admins are unaffected
+}
+
+// Mass-failure protection would keep five or more endpoints whose streams merely broke.
+func TestRevocationRemovesAllEndpointsImmediately(t *testing.T) {
+	s := newSite(t)
+	client := donav1.NewControlPlaneClient(s.login("/svc/web").overGRPC)
+	var streams []donav1.ControlPlane_RegisterEndpointClient
+	for i := range 10 {
+		stream, err := client.RegisterEndpoint(ctx(t))
+		fatal(t, err)
+		fatal(t, stream.Send(&donav1.EndpointHeartbeat{Service: "web", EndpointId: fmt.Sprint("e", i), Address: "127.0.0.1:80", Variant: "v1"}))
+		_, err = stream.Header()
+		fatal(t, err)
+		streams = append(streams, stream)
+	}
+	s.revoked.ids.Store("spiffe://example.org/svc/web", true)
+	s.revoked.changed()
+	for i, stream := range streams {
+		if err := stream.RecvMsg(&donav1.RegisterAck{}); err == nil {
+			t.Fatal("a revoked stream ended without an error")
+		}
+		drain, err := donav1.NewControlPlaneClient(s.conn).GetDrainStatus(ctx(t), &donav1.GetDrainStatusRequest{Service: "web", EndpointId: fmt.Sprint("e", i)})
+		if err != nil || !drain.Withdrawn {
+			t.Errorf("endpoint %d is still listed (error: %v)", i, err)
+		}
+	}
 }

@@ -192,7 +192,9 @@ func (r *Registry) Register(ctx context.Context, reg Registration) (*Stream, err
 		kind = "back"
 	default:
 		kind = "takeover"
-		r.log.Warn("registration replaced a live one: two processes may share an id", "plane", n.plane, "scope", n.scope, "id", n.id)
+		if previous.GetHost() == r.host { // otherwise it is usually a failover
+			r.log.Warn("registration replaced a live one: two processes may share an id", "plane", n.plane, "scope", n.scope, "id", n.id)
+		}
 	}
 	r.metrics.registrations.WithLabelValues(kind).Inc()
 	return s, nil

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -66,10 +68,13 @@ func (one *renewal) apply(tx store.Tx) error {
 
 // finish records the outcome of the transaction that ran apply.
 func (one *renewal) finish(err error) error {
+	s := one.stream
 	if err != nil {
+		if one.deferred != nil && (errors.Is(err, store.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)) {
+			s.deferred.Store(one.deferred) // the distant deadline may have been stored
+		}
 		return err
 	}
-	s := one.stream
 	s.registry.metrics.beats.WithLabelValues(one.result).Inc()
 	switch one.result {
 	case "late":

@@ -282,7 +282,8 @@ func (r *Registry) sweepScope(ctx context.Context, scope string, ids []string) (
 	for _, l := range ended {
 		r.metrics.ended.WithLabelValues(string(Expired)).Inc()
 		if s := r.stream(name{r.name, scope, l.GetId()}, l.GetGeneration()); s != nil {
-			s.stop(refusal.New(refusal.Aborted, "the lease expired: no heartbeat for %s; register again", r.rules.TTL()))
+			s.stop(&refusal.Error{Kind: refusal.Aborted, Reason: string(Expired),
+				Text: fmt.Sprintf("the lease expired: no heartbeat for %s; register again", r.rules.TTL())})
 		}
 	}
 	if len(ended) > 0 {

@@ -8,10 +8,12 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -245,11 +247,11 @@ func (r *Registration) run(ctx context.Context) {
 		avoid = h.place
 		r.setProblem(fmt.Errorf("register %s at host %s: %w", r.endpoint.ID, h.address, err))
 		changed, replaced := r.nudge, false
-		switch status.Code(err) {
-		case codes.InvalidArgument:
+		switch code := status.Code(err); {
+		case code == codes.InvalidArgument:
 			close(r.refused) // another attempt would send the same
 			return
-		case codes.Aborted:
+		case code == codes.Aborted && !leaseExpired(err):
 			// A newer stream has this id. To come back at once would only start a
 			// fight of two processes over it.
 			retry.Longest()
@@ -271,6 +273,13 @@ func (r *Registration) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+func leaseExpired(err error) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
+		info, ok := detail.(*errdetails.ErrorInfo)
+		return ok && info.Reason == "expired"
+	})
 }
 
 // leaveTimeout limits the reconnect of a registration that is closed while disconnected.
