@@ -79,13 +79,14 @@ func newDoor(o Options, m *metrics) *door {
 }
 
 var (
-	errFull     = errors.New("the host's connection limit is reached")
-	errPeerFull = errors.New("the connection limit for this identity and address is reached")
+	errFull     = errors.New("the host's connection limit is reached; see grpc.max_connections")
+	errPeerFull = errors.New("the connection limit for this identity and address is reached; see grpc.max_connections_per_peer")
 )
 
 // ServerHandshake lets a connection in, or not.
 func (d *door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if !d.enter() {
+		d.warnings.Do(func() { d.log.Warn("rejected a connection", "error", errFull) })
 		return nil, nil, d.refuse("full", errFull)
 	}
 	conn, info, err := d.TransportCredentials.ServerHandshake(raw)
@@ -102,6 +103,9 @@ func (d *door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, er
 	}
 	if !d.sit(v.seat) {
 		d.leave()
+		d.warnings.Do(func() {
+			d.log.Warn("rejected a connection", "identity", v.seat.actor, "address", v.seat.address, "error", errPeerFull)
+		})
 		return nil, nil, d.refuse("peer_full", errPeerFull)
 	}
 	v.conn = &visited{Conn: conn, visitor: v}

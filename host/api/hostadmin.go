@@ -68,6 +68,9 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 		if a.Scope == session.WholePlane {
 			a.Scope = "all services"
 		}
+		if a.Reason == session.FreezePaused {
+			a.Reason = "a host or its store paused"
+		}
 		h.Alarms = append(h.Alarms, fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
 			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held))
 	}

@@ -237,7 +237,7 @@ func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRollout
 			return false, precondition("stable_variant", "is %s, which is quarantined: lift the quarantine first", limits.Quote(stable))
 		case canary:
 			if !req.GetRetry() {
-				return false, precondition("canary_variant", "is %s, which was rolled back and is quarantined: set retry, or lift the quarantine first", limits.Quote(canary))
+				return false, precondition("canary_variant", "is %s, which was rolled back and is quarantined: set retry (--retry), or lift the quarantine first (dona rollout lift)", limits.Quote(canary))
 			}
 			lift = true
 		}

@@ -14,7 +14,7 @@ import (
 func ParseKey(text []byte) (ed25519.PublicKey, error) {
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "PUBLIC KEY" {
-		return nil, errors.New("is not a PEM public key: expected -----BEGIN PUBLIC KEY-----")
+		return nil, errors.New("is not a PEM public key: expected -----BEGIN PUBLIC KEY-----, as in attestation.pem")
 	}
 	if next, _ := pem.Decode(rest); next != nil {
 		return nil, errors.New("contains more than one PEM block: expected one key")

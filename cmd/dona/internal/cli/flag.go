@@ -104,6 +104,9 @@ func (c *connection) statusIfExists(service string) (*donav1.StatusReply, error)
 	if errors.As(err, &f) && f.kind == "NOT_FOUND" {
 		return nil, nil
 	}
+	if f != nil && f.kind == "PERMISSION_DENIED" { // the user did not ask for a status
+		f.msg = strings.TrimPrefix(f.msg, "status of ")
+	}
 	return reply, err
 }
 

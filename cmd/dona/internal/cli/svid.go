@@ -39,7 +39,10 @@ If several hosts share the store, copy ca/<key id>.pem from the data directory o
 host that created the CA to each of the others.`),
 			a.caStepCommand(donav1.RolloverCARequest_STEP_ACTIVATE, "activate", "Start signing with the prepared CA",
 				`Start signing with the prepared CA. Existing SVIDs stay valid until they expire, and
-the old CA stays in the trust bundle until you retire it.`),
+the old CA stays in the trust bundle until you retire it.
+
+Run this only after every client has the new trust bundle. A client without it cannot
+connect, or renew, once the hosts have certificates from the new CA.`),
 			a.caStepCommand(donav1.RolloverCARequest_STEP_DROP, "drop", "Discard the prepared CA",
 				`Remove the prepared CA from the trust bundle and delete its key, for example to start
 over after losing the key. It has signed nothing, so no SVID is affected.`),
