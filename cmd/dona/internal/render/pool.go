@@ -87,7 +87,7 @@ func (s Style) Workers(workers []*controlplanev1.WorkerStatus, now time.Time) []
 		case w.GetFenced():
 			state = "fenced" // it refused its last snapshot
 		case !w.GetConnected():
-			state = "disconnected"
+			state = "away"
 		}
 		session := "ended"
 		if left := w.GetSessionExpiresAt().AsTime().Sub(now); w.GetSessionExpiresAt() != nil && left > 0 {
