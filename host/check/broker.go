@@ -153,7 +153,8 @@ type Broker struct {
 	mu     sync.Mutex
 	alarms map[group]string // as of the last look
 
-	tallies map[group]tallied // of Reducers' scopes
+	tallies     map[group]tallied // of Reducers' scopes
+	firstChecks map[group]int64   // when the newest first check of each scope is due, in ms
 }
 
 // New returns a broker. Tasks appear, and verdicts are carried out, while Run runs.
@@ -167,7 +168,8 @@ func New(o Options) *Broker {
 	if o.Window == 0 {
 		o.Window = limits.CheckWindow
 	}
-	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]syncState{}, alarms: map[group]string{}, tallies: map[group]tallied{}}
+	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]syncState{}, alarms: map[group]string{}, tallies: map[group]tallied{},
+		firstChecks: map[group]int64{}}
 }
 
 // Rules are what the broker checks and judges by.

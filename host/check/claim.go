@@ -154,7 +154,7 @@ func (b *Broker) claim(tx store.Tx, c Claim) (tasks []Task, next time.Duration, 
 		return nil, 0, err
 	}
 	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}}
-	for scopes := range slices.Chunk(due, claimTogether) {
+	for scopes := range slices.Chunk(b.order(due, now), claimTogether) {
 		if len(run.tasks) == c.Most {
 			break
 		}

@@ -91,6 +91,7 @@ func (b *Broker) reconcile(ctx context.Context, g group, all bool) error {
 		delete(b.synced, g)
 		b.mu.Lock()
 		delete(b.tallies, g)
+		delete(b.firstChecks, g)
 		b.mu.Unlock()
 	}
 	return nil
@@ -175,6 +176,7 @@ func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t Target, old 
 		if old != nil {
 			next.Generation = old.Generation
 		}
+		b.noteFirstCheck(g, next.DueMs)
 		if t.Out { // by what is not known any more
 			if err := b.setOut(tx, g, t.ID, t.RegisteredMs, false); err != nil {
 				return err
