@@ -15,8 +15,15 @@ import (
 // crash loses of a block is never issued again.
 const revisionBlock = 1 << 20
 
-// flushDirty is how many changes wait in memory before they are written early.
-const flushDirty = 4096
+// flushDirty is how many changes wait in memory before they are written early. In a
+// large store it takes more of them to share pages, but a flush must fit on the disk.
+func flushDirty(u store.Usage) int {
+	const least, most, bytesPerChange = 4096, 32_768, 4 << 10
+	if u.Space != store.SpaceOK {
+		return least
+	}
+	return int(min(max(u.Used/bytesPerChange, least), most))
+}
 
 // backend keeps the whole state in memory and writes what has changed to a
 // disk: at once for hard transactions, within a flush interval for soft ones.
@@ -246,7 +253,7 @@ func (b *backend) Commit(ctx context.Context, u *store.Union) (store.Outcome, er
 		b.issued = b.cur.revision
 		// Hard transactions are flushed by those who wait for them, or with the
 		// next tick when all of them have left.
-		if b.dirty.len() >= flushDirty || b.reserved-b.issued < revisionBlock/4 {
+		if b.dirty.len() >= flushDirty(b.space.usage()) || b.reserved-b.issued < revisionBlock/4 {
 			b.poke()
 		}
 	}
