@@ -115,7 +115,7 @@ func (s *site) etcdRegister(conn *grpc.ClientConn, service string, endpoint int,
 	}
 	go func() { // a failure shows as missing renewals
 		for {
-			time.Sleep(time.Until(time.Now().Add(heartbeat).Round(heartbeat / 50))) // as the SDK does
+			time.Sleep(time.Until(time.Now().Add(heartbeat).Round(100 * time.Millisecond))) // as the SDK does
 			if stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: lease.ID}) != nil {
 				return
 			}

@@ -375,12 +375,12 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 		cancel(nil)
 		<-ended
 	}()
-	tick := time.NewTimer(untilHeartbeat(time.Now(), every))
+	tick := time.NewTimer(backoff.Aligned(every))
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(untilHeartbeat(time.Now(), every))
+			tick.Reset(backoff.Aligned(every))
 		case <-r.nudge:
 		case <-r.leave:
 			select {
@@ -414,13 +414,6 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 			return err
 		}
 	}
-}
-
-// untilHeartbeat rounds the next heartbeat to one of 50 wall-clock slots per interval.
-// Clients with synchronized clocks then reach the host in small groups, and waking up
-// costs an idle host more than a heartbeat does.
-func untilHeartbeat(now time.Time, every time.Duration) time.Duration {
-	return now.Add(every).Round(every / 50).Sub(now)
 }
 
 func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {

@@ -129,7 +129,7 @@ func (r *Reporter) send() {
 // gatherMore waits for the interval, less when half a batch is there, and reports
 // whether the reporter closes.
 func (r *Reporter) gatherMore() (closing bool) {
-	timer := time.NewTimer(r.cfg.Interval)
+	timer := time.NewTimer(backoff.Aligned(r.cfg.Interval))
 	defer timer.Stop()
 	for {
 		r.mu.Lock()
