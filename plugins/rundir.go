@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -27,7 +28,7 @@ var maxSocketPath = func() int {
 }()
 
 // runDirOverhead is the most that is added to RunDir for a socket:
-// /hPPPPPPx/gNNNNN/plugin-dirRRRRRRRRRR/pluginRRRRRRRRRR
+// /hPPPPPxx/gNNNNN/plugin-dirRRRRRRRRRR/pluginRRRRRRRRRR
 const runDirOverhead = 1 + 8 + 1 + 6 + 1 + 20 + 1 + 16
 
 const (
@@ -82,12 +83,16 @@ func openRunDir(parent string) (*runDir, error) {
 	return &runDir{path: path, lock: lock}, nil
 }
 
+// runDirs numbers this process's run directories. A name must not be reused soon: the
+// watchdog of a closed host may still be cleaning it up.
+var runDirs atomic.Uint64
+
 // makeRunDir makes a directory with a short name of its own: the paths of
 // sockets have little room.
 func makeRunDir(parent string) (path string, err error) {
 	name := runPrefix + strconv.FormatInt(int64(os.Getpid()), 36)
-	for c := 'a'; c <= 'z'; c++ {
-		path = filepath.Join(parent, name+string(c))
+	for range 26 {
+		path = filepath.Join(parent, name+strconv.FormatUint(runDirs.Add(1)%(36*36), 36))
 		if err = os.Mkdir(path, 0o700); !errors.Is(err, fs.ErrExist) {
 			return path, err
 		}
