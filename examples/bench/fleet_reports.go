@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -153,11 +154,21 @@ func (s *site) attestedDecisions(ctx context.Context, services int) (float64, er
 	}
 	var sum atomic.Uint64
 	err = spread(services, time.Second, func(i int) error {
-		reply, err := s.admin.GetAttestation(ctx, &donav1.AttestationRequest{Service: serviceName(i)})
-		if err != nil {
-			return err
+		var pages []attest.Page
+		for from := uint64(0); from != 0 || pages == nil; {
+			reply, err := s.admin.GetAttestation(ctx, &donav1.AttestationRequest{Service: serviceName(i), FromSeq: from})
+			if err != nil {
+				return err
+			}
+			var report struct {
+				Next uint64 `json:"next_seq"`
+			}
+			if err := json.Unmarshal(reply.ReportJson, &report); err != nil {
+				return err
+			}
+			pages, from = append(pages, attest.Page{Report: reply.ReportJson, Signature: reply.Signature}), report.Next
 		}
-		result, err := attest.Verify([]attest.Page{{Report: reply.ReportJson, Signature: reply.Signature}}, attest.Options{Key: key})
+		result, err := attest.Verify(pages, attest.Options{Key: key})
 		if err != nil {
 			return err
 		}
