@@ -63,7 +63,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		next.Endpoint.LbWeight = old.Endpoint.LbWeight
 		next.Out = old.Out
 	}
-	next.Endpoint.LbWeight, err = p.weigh(tx, lease, next)
+	next.Endpoint.LbWeight, _, err = p.weigh(tx, lease, next)
 	if err != nil {
 		return err
 	}
@@ -99,43 +99,6 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	return p.audit.Append(tx, lease.Scope, audit.Entry{Kind: "endpoint.register", Actor: p.host, Detail: map[string]string{
 		"endpoint_id": lease.Id, "variant": beat.Variant, "region": beat.Region, "reason": reason,
 	}})
-}
-
-// Beat moves the endpoint's weight by what the heartbeat and the reports say. It is
-// refused as Aborted when the endpoint's record is damaged: registering again writes
-// it anew.
-func (p *Plane) Beat(tx store.Tx, lease *statev1.Lease, payload proto.Message) error {
-	beat := payload.(*donav1.EndpointHeartbeat)
-	key := endpointKey(lease.Scope, lease.Id)
-	var old statev1.EndpointState
-	version, damaged, err := loadOld(tx, key, &old)
-	if damaged {
-		return refusal.New(refusal.Aborted, "the stored record of this endpoint is corrupt: register again")
-	}
-	if err != nil || version == 0 {
-		return err
-	}
-	// Most heartbeats change nothing, so compare before copying the record.
-	reported := statev1.EndpointState{
-		Endpoint: old.Endpoint, RegisteredMs: old.RegisteredMs,
-		Draining: beat.Draining || beat.Failed, Capacity: cmp.Or(beat.Capacity, old.Capacity),
-	}
-	weight, err := p.weigh(tx, lease, &reported)
-	if err != nil || weight == old.Endpoint.LbWeight && reported.Draining == old.Draining && beat.Failed == old.Failed && reported.Capacity == old.Capacity {
-		return err
-	}
-	next := proto.CloneOf(&old)
-	next.Endpoint.LbWeight, next.Draining, next.Failed, next.Capacity = weight, reported.Draining, beat.Failed, reported.Capacity
-	if err := store.Save(tx, key, next); err != nil {
-		return err
-	}
-	if unseen(&old, next) {
-		return nil
-	}
-	if err := p.noteUpdate(tx, lease.Scope, &old, next); err != nil {
-		return err
-	}
-	return p.touch(tx, lease.Scope, endpointChange(&old, next))
 }
 
 // Ended removes the endpoint of a lease that ended.
@@ -223,26 +186,27 @@ func unseen(a, b *statev1.EndpointState) bool {
 func live(e *statev1.EndpointState) bool { return e != nil && !e.Draining && !e.Out }
 
 // weigh computes an endpoint's lb_weight from its lease and what was reported of
-// its calls, and keeps the published one unless it moved enough.
-func (p *Plane) weigh(tx store.ReadTx, lease *statev1.Lease, ep *statev1.EndpointState) (uint32, error) {
+// its calls, and keeps the published one unless it moved enough. settled means that
+// time alone will not change it.
+func (p *Plane) weigh(tx store.ReadTx, lease *statev1.Lease, ep *statev1.EndpointState) (weight uint32, settled bool, err error) {
 	if ep.Source != "" { // no heartbeat would raise a reduced weight again
-		return LBWeight(Load{Age: slowStart, Draining: ep.Draining}), nil
+		return LBWeight(Load{Age: slowStart, Draining: ep.Draining}), true, nil
 	}
 	var calls statev1.EndpointCalls
 	if _, err := loadDerived(tx, callsKey(lease.Scope, lease.Id), &calls); err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	now := tx.Now()
-	recent := recentCalls(&calls, now)
+	recent, age := recentCalls(&calls, now), now.Sub(time.UnixMilli(ep.RegisteredMs))
 	return Published(ep.Endpoint.LbWeight, LBWeight(Load{
 		Utilization: lease.Utilization,
 		InFlight:    lease.InFlight,
 		Capacity:    ep.Capacity,
 		Requests:    recent.requests,
 		Errors:      recent.errs,
-		Age:         now.Sub(time.UnixMilli(ep.RegisteredMs)),
+		Age:         age,
 		Draining:    ep.Draining,
-	})), nil
+	})), age >= slowStart && recent.errs == 0, nil
 }
 
 // Load is what an endpoint's weight is computed from.

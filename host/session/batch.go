@@ -59,6 +59,10 @@ func (r *Registry) commit(batch *renewals) {
 	all := batch.all
 	batch.all = nil // each stream keeps its last batch
 	defer close(batch.done)
+	latest := r.pollInputs()
+	for _, one := range all {
+		one.poll = latest
+	}
 	err := r.applyAll(all)
 	var retries sync.WaitGroup
 	for _, one := range all {

@@ -78,6 +78,8 @@ type Registry struct {
 	log     hclog.Logger
 	metrics *metrics
 	batcher batcher
+	steady  SteadyPlane // plane, if it is one
+	inputs  inputs
 
 	seen     atomic.Int64  // store clock of the sweep's last progress, in ms; a gap means a pause
 	first    atomic.Uint64 // Info().First of the store at the last sweep
@@ -101,6 +103,7 @@ func New(o Options) (*Registry, error) {
 
 		streams: make(map[name]*Stream),
 	}
+	r.steady, _ = o.Plane.(SteadyPlane)
 	if r.rules.Heartbeat <= 0 {
 		r.rules.Heartbeat = 5 * time.Second
 	}

@@ -18,10 +18,12 @@ type renewal struct {
 	report   Report
 	payload  proto.Message
 	mayDefer bool
+	poll     poll // of its batch
 
-	result   string    // the metric's label
-	deferred *deferred // set if the stored lease is not exact
-	err      error     // of a batched heartbeat
+	result   string       // the metric's label
+	deferred *deferred    // set if the stored lease is not exact
+	steady   *steadyLease // set if the next heartbeat may skip the store
+	err      error        // of a batched heartbeat
 }
 
 // deferred is a renewal that exists only in memory. A busy host stores a deadline that
@@ -34,6 +36,9 @@ type deferred struct {
 }
 
 func (one *renewal) apply(tx store.Tx) error {
+	if one.repeat(tx.Now().UnixMilli()) {
+		return nil
+	}
 	r := one.stream.registry
 	l, err := one.stream.load(tx)
 	if err != nil || l == nil {
@@ -47,9 +52,9 @@ func (one *renewal) apply(tx store.Tx) error {
 		one.result = "replayed"
 		return nil
 	}
-	one.result, one.deferred = "renewed", nil
+	one.result, one.deferred, one.steady = "renewed", nil, nil
 	deadline, exact := tx.Now().Add(r.rules.TTL()).UnixMilli(), !one.mayDefer
-	covered := !l.Detached && l.DeadlineMs >= deadline
+	stored, covered := l.DeadlineMs, !l.Detached && l.DeadlineMs >= deadline
 	utilization, inFlight, capacity := l.Utilization, l.InFlight, l.Capacity
 	take(l, one.report)
 	l.Heartbeats++
@@ -58,18 +63,28 @@ func (one *renewal) apply(tx store.Tx) error {
 		one.deferred = &deferred{deadline, l.Sequence, l.Heartbeats}
 		l.DeadlineMs = tx.Now().Add(r.horizon()).UnixMilli()
 	}
-	if exact || !covered || l.Utilization != utilization || l.InFlight != inFlight || l.Capacity != capacity {
+	moved := l.Utilization != utilization || l.InFlight != inFlight || l.Capacity != capacity
+	if exact || !covered || moved {
+		stored = l.DeadlineMs
 		if err := saveLease(tx, l); err != nil {
 			return err
 		}
 	}
-	return r.plane.Beat(tx, l, one.payload)
+	if exact || moved || r.steady == nil {
+		return r.plane.Beat(tx, l, one.payload)
+	}
+	steady, err := r.steady.BeatSteady(tx, l, one.payload)
+	if steady {
+		one.steady = &steadyLease{one.report.load(), stored, one.poll.number}
+	}
+	return err
 }
 
 // finish records the outcome of the transaction that ran apply.
 func (one *renewal) finish(err error) error {
 	s := one.stream
 	if err != nil {
+		s.steady = nil
 		if one.deferred != nil && (errors.Is(err, store.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)) {
 			s.deferred.Store(one.deferred) // the distant deadline may have been stored
 		}
@@ -83,6 +98,7 @@ func (one *renewal) finish(err error) error {
 	case "renewed":
 		s.beats.Add(1)
 		s.deferred.Store(one.deferred)
+		s.steady = one.steady
 	}
 	return nil
 }

@@ -28,6 +28,9 @@ type Stream struct {
 	beats    atomic.Uint64
 	deferred atomic.Pointer[deferred] // nil if the stored lease is exact
 
+	steady    *steadyLease  // used by one heartbeat at a time
+	changedAt atomic.Uint64 // the last poll that invalidated steady
+
 	once sync.Once
 	done chan struct{}
 	err  error // set before done is closed

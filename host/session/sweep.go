@@ -49,6 +49,7 @@ func (r *Registry) leases(tx store.ReadTx, scope string, ids []string) ([]*state
 // It must run while streams are served: a pause of it is taken for a pause of the
 // host. A failed sweep is logged and made up by the next one.
 func (r *Registry) Run(ctx context.Context) error {
+	r.watchInputs(ctx)
 	tick := time.NewTicker(min(r.rules.Heartbeat/4, 500*time.Millisecond))
 	defer tick.Stop()
 	var fences sync.WaitGroup
