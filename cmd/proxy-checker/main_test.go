@@ -27,8 +27,10 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
@@ -162,7 +164,7 @@ func (p *plane) publish(servers []*proxytest.Server, check string) {
 // publishAt is publish with addresses.
 func (p *plane) publishAt(lines []string, check string) {
 	p.t.Helper()
-	_, err := p.pools.PublishConfig(p.ctx, &controlplanev1.PublishConfigRequest{Yaml: fmt.Sprintf(`
+	request := &controlplanev1.PublishConfigRequest{Yaml: fmt.Sprintf(`
 cluster: {id: c1}
 upstreams:
   - name: dc
@@ -172,7 +174,12 @@ upstreams:
     %s
 routings:
   - {name: all, upstreams: [{name: dc}]}
-`, strings.Join(lines, ", "), check)})
+`, strings.Join(lines, ", "), check)}
+	var err error
+	eventually(p.t, "the host's probe plugin has started", func() bool {
+		_, err = p.pools.PublishConfig(p.ctx, request)
+		return status.Code(err) != codes.Unavailable
+	})
 	fatal(p.t, err)
 }
 

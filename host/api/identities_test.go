@@ -12,12 +12,14 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/hashicorp/go-hclog"
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
@@ -523,7 +525,12 @@ func TestReauthorisation(t *testing.T) {
 // TestCaps: each bound holds, and what was counted is given back.
 func TestCaps(t *testing.T) {
 	ca := svidtest.NewCA(t, domain)
-	e := secured(t, ca, func(o *api.Options) { o.Caps = api.Caps{Connections: 4, ConnectionsPerPeer: 2, StreamsPerPeer: 3} })
+	var logMu sync.Mutex
+	var log strings.Builder
+	e := secured(t, ca, func(o *api.Options) {
+		o.Caps = api.Caps{Connections: 4, ConnectionsPerPeer: 2, StreamsPerPeer: 3}
+		o.Logger = hclog.New(&hclog.LoggerOptions{Output: &log, Mutex: &logMu})
+	})
 	check := func(conn *grpc.ClientConn) error {
 		_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx(t), &grpc_health_v1.HealthCheckRequest{})
 		return err
@@ -537,6 +544,11 @@ func TestCaps(t *testing.T) {
 		t.Errorf("a third connection of one identity: %v", err)
 	}
 	_ = third.Close()
+	logMu.Lock()
+	if text := log.String(); !strings.Contains(text, "svc/web") || !strings.Contains(text, "grpc.max_connections_per_peer") {
+		t.Errorf("the log does not name the identity and the limit: %q", text)
+	}
+	logMu.Unlock()
 	fatal(t, check(e.as(mtls(ca.Source("/svc/api")))))
 	fatal(t, check(e.as(mtls(ca.Source("/svc/db")))))
 	fifth := e.as(mtls(ca.Source("/svc/x")))

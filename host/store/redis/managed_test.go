@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -65,6 +66,24 @@ func awaitInfo(t *testing.T, o redis.Options, want string) {
 	defer s.Close()
 	t.Log(s.Info())
 	redistest.Await(t, want, func() bool { return strings.Contains(state(s)+s.Info().Durability, want) })
+}
+
+func TestServerIsDurableDuringABackup(t *testing.T) {
+	if _, err := exec.LookPath("redis-cli"); err != nil {
+		t.Skip("missing tool: redis-cli")
+	}
+	onBothServers(t, func(t *testing.T, product string) {
+		server := startSafe(t, product, "repl-diskless-sync-delay", "600") // keeps the backup waiting
+		backup := exec.CommandContext(t.Context(), "redis-cli", "-h", "127.0.0.1", "-p", server.Port(), "--rdb", filepath.Join(t.TempDir(), "dump.rdb"))
+		must(t, backup.Start())
+		t.Cleanup(func() { _ = backup.Wait() })
+		redistest.Await(t, "the backup has attached", func() bool {
+			return strings.Contains(fmt.Sprint(server.Do("INFO", "replication")), "connected_slaves:1")
+		})
+		if got := open(t, options(t, url(server), newCluster())).Info().Durability; got != "durable" {
+			t.Errorf("durability is %q", got)
+		}
+	})
 }
 
 func TestSuiteOnValkey(t *testing.T) {
