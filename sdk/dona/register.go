@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -276,7 +277,11 @@ func (r *Registration) run(ctx context.Context) {
 }
 
 func leaseExpired(err error) bool {
-	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
+	s := status.Convert(err)
+	if strings.HasPrefix(s.Message(), "the lease has ended: no heartbeat") { // 0.1.0 sends no reason
+		return true
+	}
+	return slices.ContainsFunc(s.Details(), func(detail any) bool {
 		info, ok := detail.(*errdetails.ErrorInfo)
 		return ok && info.Reason == "expired"
 	})

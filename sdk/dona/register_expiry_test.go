@@ -15,9 +15,16 @@ import (
 
 // Only a takeover calls for the long backoff that keeps two processes from competing.
 func TestRegistrationReturnsPromptlyAfterExpiry(t *testing.T) {
-	for reason, prompt := range map[string]bool{"expired": true, "": false} {
+	for _, tc := range []struct {
+		message, reason string
+		prompt          bool
+	}{
+		{"register again", "expired", true},
+		{"the lease has ended: no heartbeat for 15s; register again", "", true}, // from 0.1.0
+		{"the lease has ended or was taken over: register again", "", false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			aborted, err := status.New(codes.Aborted, "register again").WithDetails(&errdetails.ErrorInfo{Reason: reason})
+			aborted, err := status.New(codes.Aborted, tc.message).WithDetails(&errdetails.ErrorInfo{Reason: tc.reason})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -36,8 +43,8 @@ func TestRegistrationReturnsPromptlyAfterExpiry(t *testing.T) {
 			synctest.Wait()
 			look(host, func() bool { host.refuse = nil; return true })
 			time.Sleep(5 * time.Second)
-			if back := r.Problem() == nil; back != prompt {
-				t.Errorf("reason %q: registered within 5 s: %t", reason, back)
+			if back := r.Problem() == nil; back != tc.prompt {
+				t.Errorf("%+v: registered within 5 s: %t", tc, back)
 			}
 		})
 	}
