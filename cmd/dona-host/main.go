@@ -14,8 +14,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/hashicorp/go-hclog"
-
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/host"
@@ -63,9 +61,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return badConfig(stderr, err)
 	}
-	log := hclog.New(&hclog.LoggerOptions{
-		Name: "dona-host", Level: hclog.LevelFromString(cfg.LogLevel), Output: stderr, JSONFormat: cfg.LogJSON,
-	})
+	log := newLogger(cfg, stderr)
 	for _, warning := range cfg.Warnings {
 		log.Warn(warning.String())
 	}

@@ -300,7 +300,7 @@ func Settings() []Setting {
 				return nil
 			}},
 		{Key: "log.level", Flag: "log-level", Default: "info", enum: true,
-			Help: "trace, debug, info, warn or error",
+			Help: "trace, debug, info, warn or error; above debug, each message about an unavailable store is logged at most every 30 s",
 			set: func(c *Config, v string) error {
 				switch v {
 				case "trace", "debug", "info", "warn", "error":
