@@ -22,6 +22,10 @@ const (
 	maxID        = 128
 )
 
+// auditPeriod is how many seconds of equal decisions share an item. The host only checks
+// that an item is recent, so finer timestamps would just fill the batch.
+const auditPeriod = 10
+
 // gather is a batch in the making: equal things are folded into one.
 type gather struct {
 	calls     map[callKey]*uint32 // successes
@@ -29,8 +33,9 @@ type gather struct {
 	exposures map[exposureKey]*exposed
 	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
-	gap       bool // an audit did not fit
-	counted   bool // the host accepts exposure counts
+	auditFrom int64 // the first second of the current auditPeriod
+	gap       bool  // an audit did not fit
+	counted   bool  // the host accepts exposure counts
 }
 
 type callKey struct {
@@ -99,7 +104,10 @@ func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	// An audit says who served or that nobody may. When nobody could, for another
 	// reason than residency, there is nothing to prove.
 	if e.view.Constrained() && (e.denied || e.endpoint >= 0) {
-		k := auditKey{e.program, e.view, e.endpoint, e.denied, now.Unix(), clean(e.text, maxID)}
+		if age := now.Unix() - g.auditFrom; age < 0 || age >= auditPeriod {
+			g.auditFrom = now.Unix()
+		}
+		k := auditKey{e.program, e.view, e.endpoint, e.denied, g.auditFrom, clean(e.text, maxID)}
 		if count(g.audits, k, maxAudits) > 0 {
 			lost, g.gap = lost+1, true
 		}

@@ -120,6 +120,44 @@ func TestBurstAfterLightTrafficIsNotDropped(t *testing.T) {
 	})
 }
 
+// Two kinds of decision for 10 minutes would not fit in a batch second by second.
+func TestDecisionsSurviveAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const seconds = 600
+		back := time.Now().Add(seconds * time.Second)
+		box, p := &inbox{answer: func(int) error {
+			if time.Now().Before(back) {
+				return status.Error(codes.Unavailable, "down")
+			}
+			return nil
+		}}, program(t)
+		r := start(box)
+		for range seconds {
+			for _, region := range []string{"eu", "mars"} { // allowed and denied
+				res := p.Decide(&decide.Request{Regions: []string{region}})
+				r.Decision(p, &res, "", "")
+			}
+			time.Sleep(time.Second)
+		}
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		bySequence := map[uint64][]*donav1.AuditEvent{}
+		for _, b := range box.all() {
+			bySequence[b.Sequence] = b.Audits
+		}
+		total, newest := uint32(0), int64(0)
+		for _, audits := range bySequence {
+			for _, a := range audits {
+				total, newest = total+a.Count, max(newest, a.UnixMs)
+			}
+		}
+		if age := back.Sub(time.UnixMilli(newest)); total != 2*seconds || age > 11*time.Second {
+			t.Errorf("%d of %d decisions were sent; the newest is %s old", total, 2*seconds, age)
+		}
+	})
+}
+
 func TestFolding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box, p := &inbox{}, program(t)
