@@ -12,7 +12,9 @@ import (
 // Counts accumulates what clients reported about one service. Dimensions must not
 // contain spaces. The zero value is empty.
 type Counts struct {
-	rows map[string]*statev1.PendingCount
+	rows    map[string]*statev1.PendingCount
+	bytes   int // estimated size of the rows
+	changed bool
 }
 
 // Reasons for a stats.gap summary.
@@ -25,12 +27,12 @@ const (
 
 // Decision counts n residency decisions.
 func (c *Counts) Decision(decision, allowedRegions, region, rule string, version, n uint64) {
-	c.add("call.decision "+decision+" "+allowedRegions+" "+region+" "+rule, version, n)
+	c.addJoined(version, n, "call.decision", decision, allowedRegions, region, rule)
 }
 
 // Exposure counts n evaluations of a flag.
 func (c *Counts) Exposure(flag, variant, reason string, version, n uint64) {
-	c.add("flag.exposure "+flag+" "+variant+" "+reason, version, n)
+	c.addJoined(version, n, "flag.exposure", flag, variant, reason)
 }
 
 // XDSCaller notes an actor that uses xDS and therefore reports no decisions.
@@ -41,6 +43,19 @@ func (c *Counts) Gap(reason string, n uint64) { c.add(gapPrefix+reason, 0, n) }
 
 const gapPrefix = "stats.gap "
 
+// addJoined allocates the key only if its row is new.
+func (c *Counts) addJoined(version, n uint64, kind string, values ...string) {
+	key := append(make([]byte, 0, 128), kind...)
+	for _, value := range values {
+		key = append(append(key, ' '), value...)
+	}
+	if row := c.rows[string(key)]; row != nil {
+		c.increase(row, version, n)
+	} else {
+		c.add(string(key), version, n)
+	}
+}
+
 func (c *Counts) add(key string, version, n uint64) {
 	row := c.rows[key]
 	if row == nil {
@@ -49,7 +64,13 @@ func (c *Counts) add(key string, version, n uint64) {
 		}
 		row = &statev1.PendingCount{Key: key}
 		c.rows[key] = row
+		c.bytes += len(key) + rowOverhead
 	}
+	c.increase(row, version, n)
+}
+
+func (c *Counts) increase(row *statev1.PendingCount, version, n uint64) {
+	c.changed = true
 	row.Count += min(n, ^row.Count) // saturates: a client chooses the size of a gap
 	row.ConfigVersion = max(row.ConfigVersion, version)
 }

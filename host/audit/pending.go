@@ -35,9 +35,8 @@ type Pending struct {
 	log             *Log
 	chain, host     string
 	counts          Counts
-	bytes           int
 	firstMS, lastMS int64
-	stored, changed bool
+	stored          bool
 }
 
 // Pending loads the counts of host, which is an actor such as "host:<id>". It fails
@@ -54,16 +53,20 @@ func (l *Log) Pending(tx store.ReadTx, chain, host string) (*Pending, error) {
 	p := &Pending{log: l, chain: chain, host: host, stored: version != 0 || err != nil}
 	if p.stored && (err != nil || len(record.Counts) == 0 || slices.ContainsFunc(record.Counts, invalidRow)) {
 		p.counts.Gap(gapCorrupt, 1)
-		return p, nil //nolint:nilerr // a corrupt record is reported as a gap
+		p.counts.changed = false // reading alone must not cause a write
+		return p, nil            //nolint:nilerr // a corrupt record is reported as a gap
 	}
 	p.firstMS, p.lastMS = record.FirstMs, record.LastMs
 	p.counts.rows = make(map[string]*statev1.PendingCount, len(record.Counts))
 	for _, row := range record.Counts {
 		p.counts.rows[row.Key] = row
-		p.bytes += len(row.Key) + rowOverhead
+		p.counts.bytes += len(row.Key) + rowOverhead
 	}
 	return p, nil
 }
+
+// Counts returns the counts to add to directly. In a full store, use Add.
+func (p *Pending) Counts() *Counts { return &p.counts }
 
 // Add adds the counts of one report. If the store is full and they need too many
 // new counters, it records a gap instead and returns false.
@@ -74,32 +77,27 @@ func (p *Pending) Add(c Counts, storeFull bool) bool {
 			growth += len(key) + rowOverhead
 		}
 	}
-	if storeFull && growth > 0 && p.bytes+growth > maxPendingBytesWhenFull {
+	if storeFull && growth > 0 && p.counts.bytes+growth > maxPendingBytesWhenFull {
 		p.Gap(gapFull, 1)
 		return false
 	}
-	p.bytes += growth
 	for key, row := range c.rows {
 		p.counts.add(key, row.ConfigVersion, row.Count)
-		p.changed = true
 	}
 	return true
 }
 
 // Gap counts n reports that were lost, entirely or in part.
-func (p *Pending) Gap(reason string, n uint64) {
-	p.counts.Gap(reason, n)
-	p.changed = true
-}
+func (p *Pending) Gap(reason string, n uint64) { p.counts.Gap(reason, n) }
 
 // Save writes the counts if they changed.
 func (p *Pending) Save(tx store.Tx) error {
-	if !p.changed {
+	if !p.counts.changed {
 		return nil
 	}
 	p.lastMS = tx.Now().UnixMilli()
 	p.firstMS = cmp.Or(p.firstMS, p.lastMS)
-	if p.bytes > maxPendingBytes {
+	if p.counts.bytes > maxPendingBytes {
 		return p.log.chainCounts(tx, []*Pending{p})
 	}
 	if !p.stored {

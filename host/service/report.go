@@ -141,13 +141,7 @@ const (
 // assumes an entry for every group of decisions.
 func (r *Reports) cost(items *serviceItems) int {
 	_, summarized := r.summarized.Load(items.service)
-	cost := int(items.total)
-	for d := range items.decisions {
-		if d.violation || !summarized {
-			cost += entryCost
-		}
-	}
-	return cost
+	return int(items.total) + entryCost*len(items.entryGroups(!summarized))
 }
 
 // report is a batch on its way to the store.

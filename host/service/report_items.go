@@ -13,13 +13,13 @@ import (
 )
 
 // serviceItems are the valid items of one report about one service. They are validated
-// and aggregated before the report reaches the store's write queue.
+// before the report reaches the store's write queue.
 type serviceItems struct {
 	service string
 	stats
 	open      []*donav1.OpenCalls
 	applied   []*donav1.AppliedConfig
-	decisions map[decision]uint64
+	decisions []*donav1.AuditEvent
 
 	total     uint32 // items, including invalid ones
 	invalid   uint32
@@ -32,7 +32,6 @@ type serviceItems struct {
 type decision struct {
 	verdict, regions, endpoint, region, rule string
 	version                                  uint64
-	violation                                bool // allowed into a region outside regions
 }
 
 func compareDecisions(a, b decision) int {
@@ -65,9 +64,9 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 		return valid
 	}
-	for _, c := range b.Calls {
+	for i, c := range b.Calls {
 		if accept(c.GetService(), c.GetUnixMs(), validCall(c), false) {
-			s.calls = append(s.calls, c)
+			s.calls = appendItem(s.calls, b.Calls, i)
 		}
 	}
 	for _, c := range b.Abandoned {
@@ -85,18 +84,44 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 			s.applied = append(s.applied, a)
 		}
 	}
-	for _, e := range b.Exposures {
+	for i, e := range b.Exposures {
 		if accept(e.GetService(), e.GetUnixMs(), validExposure(e), true) {
-			increment(&s.exposures, sighting{seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion}, e.UnixMs / 1000}, uint64(max(e.Count, 1)))
+			s.exposures = appendItem(s.exposures, b.Exposures, i)
 		}
 	}
-	for _, e := range b.Audits {
+	for i, e := range b.Audits {
 		if accept(e.GetService(), e.GetUnixMs(), validDecision(e), true) {
-			increment(&s.decisions, decisionOf(e), uint64(max(e.Count, 1)))
+			s.decisions = appendItem(s.decisions, b.Audits, i)
 		}
 	}
 	return all
 }
+
+// appendItem appends all[i]. While kept is a prefix of all, it shares its memory.
+func appendItem[T any](kept, all []*T, i int) []*T {
+	if len(kept) == i {
+		return all[: i+1 : i+1]
+	}
+	return append(kept, all[i])
+}
+
+// entryGroups counts the decisions that get audit entries of their own: all of them, or
+// only the violations.
+func (s *serviceItems) entryGroups(all bool) (groups map[decision]uint64) {
+	for _, e := range s.decisions {
+		if all || violation(e) {
+			increment(&groups, decisionOf(e), uint64(max(e.Count, 1)))
+		}
+	}
+	return groups
+}
+
+// violation reports whether a call was allowed into a region outside the allowed ones.
+func violation(e *donav1.AuditEvent) bool {
+	return e.Decision == donav1.AuditEvent_DECISION_ALLOW && len(e.AllowedRegions) > 0 && !slices.Contains(e.AllowedRegions, e.EndpointRegion)
+}
+
+func seenIn(e *donav1.Exposure) seen { return seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion} }
 
 func increment[K comparable](counts *map[K]uint64, key K, n uint64) {
 	if *counts == nil {
@@ -112,7 +137,7 @@ func decisionOf(e *donav1.AuditEvent) decision {
 	}
 	d := decision{verdict: "deny", regions: audit.Value(regions), endpoint: e.EndpointId, region: e.EndpointRegion, rule: e.RuleId, version: e.ConfigVersion}
 	if e.Decision == donav1.AuditEvent_DECISION_ALLOW {
-		d.verdict, d.violation = "allow", len(regions) > 0 && !slices.Contains(regions, e.EndpointRegion)
+		d.verdict = "allow"
 	}
 	return d
 }

@@ -40,7 +40,7 @@ type reportQueue struct {
 	busyUntil     time.Time
 	waitingItems  int
 	queue         []*report
-	buffered      map[string]stats
+	buffered      map[string]*mergedStats
 	bufferedItems int
 
 	reportsWaiting, groupFull   chan struct{}
@@ -49,7 +49,7 @@ type reportQueue struct {
 
 func newReportQueue() *reportQueue {
 	return &reportQueue{
-		reporters: map[string]bool{}, buffered: map[string]stats{},
+		reporters: map[string]bool{}, buffered: map[string]*mergedStats{},
 		reportsWaiting: make(chan struct{}, 1), groupFull: make(chan struct{}, 1),
 		statsWaiting: make(chan struct{}, 1), statsHalfFull: make(chan struct{}, 1),
 	}
@@ -154,7 +154,7 @@ func (r *Reports) Run(ctx context.Context) error {
 	var flusher sync.WaitGroup
 	flusher.Go(func() {
 		for awaitBatch(ctx, r.statsWaiting, r.statsHalfFull, statsDelay) {
-			r.flushStats(writes)
+			r.flushStats(writes, r.takeStats(false))
 		}
 	})
 	for awaitBatch(ctx, r.reportsWaiting, r.groupFull, groupDelay) {
@@ -165,7 +165,7 @@ func (r *Reports) Run(ctx context.Context) error {
 		r.commitGroup(writes, group)
 	}
 	flusher.Wait()
-	r.flushStats(writes)
+	r.flushStats(writes, r.takeStats(true))
 	return nil
 }
 

@@ -16,6 +16,8 @@ const (
 	// statsDelay is how long a busy host buffers the statistics of a service without a
 	// running rollout. Writing them costs many times more than the rest of a report.
 	statsDelay = 2 * time.Second
+	// quietStatsDelay applies instead while none of the buffered calls has failed.
+	quietStatsDelay = 5 * time.Second
 	// maxBufferedStats bounds the buffer, in items.
 	maxBufferedStats   = 200_000
 	servicesPerStatsTx = 16
@@ -34,15 +36,29 @@ type rolloutCounter interface {
 // analysis, load balancing and status.
 type stats struct {
 	calls, abandoned []*donav1.CallOutcome
-	exposures        map[sighting]uint64
+	exposures        []*donav1.Exposure
 }
 
 func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) }
 
-func (s *stats) add(other stats) {
-	s.calls, s.abandoned = append(s.calls, other.calls...), append(s.abandoned, other.abandoned...)
-	for e, n := range other.exposures {
-		increment(&s.exposures, e, n)
+// mergedStats are the stats of several reports.
+type mergedStats struct {
+	calls, abandoned []*donav1.CallOutcome
+	exposures        map[sighting]uint64
+	due              time.Time // when they must leave the buffer; zero for the next flush
+}
+
+func (m *mergedStats) size() int { return len(m.calls) + len(m.abandoned) + len(m.exposures) }
+
+func (m *mergedStats) add(parts []stats) {
+	for _, s := range parts {
+		m.calls, m.abandoned = append(m.calls, s.calls...), append(m.abandoned, s.abandoned...)
+		for _, e := range s.exposures {
+			increment(&m.exposures, sighting{seenIn(e), e.UnixMs / 1000}, uint64(max(e.Count, 1)))
+		}
+		if len(s.abandoned) > 0 || slices.ContainsFunc(s.calls, func(c *donav1.CallOutcome) bool { return !c.Success }) {
+			m.due = time.Time{}
+		}
 	}
 }
 
@@ -54,7 +70,7 @@ func (r *Reports) measured(service string) bool {
 }
 
 // statsKeys lists the records that writeStats reads.
-func (r *Reports) statsKeys(service string, s stats) (keys []string) {
+func (r *Reports) statsKeys(service string, s *mergedStats) (keys []string) {
 	endpoints, variants, flags := map[string]bool{"": true}, map[string]bool{}, map[string]bool{}
 	for _, c := range s.calls {
 		variants[c.Variant] = true
@@ -76,7 +92,9 @@ func (r *Reports) statsKeys(service string, s stats) (keys []string) {
 }
 
 // writeStats returns how many calls it dropped because a record is corrupt.
-func (r *Reports) writeStats(tx store.Tx, service string, s stats) (dropped uint32, err error) {
+func (r *Reports) writeStats(tx store.Tx, service string, parts ...stats) (dropped uint32, err error) {
+	s := new(mergedStats)
+	s.add(parts)
 	if s.size() == 0 {
 		return 0, nil
 	}
@@ -86,7 +104,7 @@ func (r *Reports) writeStats(tx store.Tx, service string, s stats) (dropped uint
 	return r.writeFetchedStats(tx, service, s)
 }
 
-func (r *Reports) writeFetchedStats(tx store.Tx, service string, s stats) (dropped uint32, err error) {
+func (r *Reports) writeFetchedStats(tx store.Tx, service string, s *mergedStats) (dropped uint32, err error) {
 	wall := r.wall()
 	if err := r.writeCalls(tx, service, s.calls, wall); errors.Is(err, store.ErrDamaged) {
 		dropped += uint32(len(s.calls))
@@ -136,28 +154,47 @@ func (r *Reports) writeCalls(tx store.Tx, service string, calls []*donav1.CallOu
 	return nil
 }
 
-// bufferStats keeps statistics for the next flushStats.
-func (r *Reports) bufferStats(service string, s stats) {
-	if s.size() == 0 {
+// bufferStats keeps statistics for a later flushStats.
+func (r *Reports) bufferStats(service string, parts []stats) {
+	if !slices.ContainsFunc(parts, func(s stats) bool { return s.size() > 0 }) {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := r.buffered[service]
-	all.add(s)
-	r.buffered[service] = all
-	r.bufferedItems += s.size()
+	if all == nil {
+		all = &mergedStats{due: time.Now().Add(quietStatsDelay)}
+		r.buffered[service] = all
+	}
+	r.bufferedItems -= all.size()
+	all.add(parts)
+	r.bufferedItems += all.size()
 	signal(r.statsWaiting)
 	if r.bufferedItems > maxBufferedStats/2 {
 		signal(r.statsHalfFull)
 	}
 }
 
-func (r *Reports) flushStats(ctx context.Context) {
+// takeStats removes the statistics that are due, or all of them, from the buffer.
+func (r *Reports) takeStats(all bool) map[string]*mergedStats {
 	r.mu.Lock()
-	buffered := r.buffered
-	r.buffered, r.bufferedItems = map[string]stats{}, 0
-	r.mu.Unlock()
+	defer r.mu.Unlock()
+	all = all || r.bufferedItems > maxBufferedStats/2
+	taken, now := map[string]*mergedStats{}, time.Now()
+	for service, s := range r.buffered {
+		if all || !now.Before(s.due) || r.measured(service) {
+			taken[service] = s
+			delete(r.buffered, service)
+			r.bufferedItems -= s.size()
+		}
+	}
+	if len(r.buffered) > 0 {
+		signal(r.statsWaiting)
+	}
+	return taken
+}
+
+func (r *Reports) flushStats(ctx context.Context, buffered map[string]*mergedStats) {
 	for services := range slices.Chunk(slices.Sorted(maps.Keys(buffered)), servicesPerStatsTx) {
 		var keys []string
 		var calls, dropped uint32

@@ -31,7 +31,7 @@ type reportedService struct {
 	loaded   bool                 // pending and perBatch are set
 	pending  *audit.Pending       // nil if the chain is corrupt
 	perBatch bool
-	stats    stats // not written yet
+	stats    []stats // not written yet
 }
 
 func (t *reportTx) run(group []*report) error {
@@ -50,10 +50,10 @@ func (t *reportTx) run(group []*report) error {
 			}
 		}
 		if t.grouped && t.measured(name) { // a rollout must see its calls without delay
-			if _, err := t.writeStats(t.tx, name, s.stats); err != nil {
+			if _, err := t.writeStats(t.tx, name, s.stats...); err != nil {
 				return err
 			}
-			s.stats = stats{}
+			s.stats = nil
 		}
 	}
 	return nil
@@ -173,7 +173,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 		}
 	}
 	if t.grouped {
-		s.stats.add(kept)
+		s.stats = append(s.stats, kept)
 		return nil
 	}
 	dropped, err := t.writeStats(t.tx, items.service, kept)
@@ -211,25 +211,30 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 	if s.pending == nil {
 		return false, nil
 	}
-	var counts audit.Counts
+	counts := s.pending.Counts()
+	if t.storeFull {
+		counts = new(audit.Counts) // added below, if there is room
+	}
 	var entries []audit.Entry
 	var exposures map[seen]uint64
-	for e, n := range items.exposures {
-		if s.perBatch {
-			increment(&exposures, e.seen, n)
+	for _, e := range items.exposures {
+		if n := uint64(max(e.Count, 1)); s.perBatch {
+			increment(&exposures, seenIn(e), n)
 		} else {
-			counts.Exposure(e.flag, e.variant, reasonWords[e.reason], e.version, n)
+			counts.Exposure(e.Flag, e.Variant, reasonWords[e.Reason], e.ConfigVersion, n)
 		}
 	}
 	if exposures != nil {
 		entries = append(entries, audit.Entry{Kind: "flag.exposure", Detail: exposureDetail(exposures)})
 	}
 	var immediate map[decision]uint64
-	for d, n := range items.decisions {
-		if s.perBatch || d.violation && !t.storeFull {
-			increment(&immediate, d, n)
-		} else {
-			counts.Decision(d.verdict, d.regions, d.region, d.rule, d.version, n)
+	if !t.storeFull {
+		immediate = items.entryGroups(s.perBatch)
+	}
+	for _, e := range items.decisions {
+		if t.storeFull || !s.perBatch && !violation(e) {
+			d := decisionOf(e)
+			counts.Decision(d.verdict, d.regions, d.region, d.rule, d.version, uint64(max(e.Count, 1)))
 		}
 	}
 	for _, d := range slices.SortedFunc(maps.Keys(immediate), compareDecisions) {
@@ -252,5 +257,5 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 			return false, err
 		}
 	}
-	return s.pending.Add(counts, t.storeFull), nil
+	return !t.storeFull || s.pending.Add(*counts, true), nil
 }
