@@ -65,19 +65,19 @@ func (l *Log) Pending(tx store.ReadTx, chain, host string) (*Pending, error) {
 	return p, nil
 }
 
-// Counts returns the counts to add to directly. In a full store, use Add.
+// Counts returns the counts to add to directly. In a full store, use AddIfRoom.
 func (p *Pending) Counts() *Counts { return &p.counts }
 
-// Add adds the counts of one report. If the store is full and they need too many
+// AddIfRoom adds the counts of one report in a full store. If they need too many
 // new counters, it records a gap instead and returns false.
-func (p *Pending) Add(c Counts, storeFull bool) bool {
+func (p *Pending) AddIfRoom(c *Counts) bool {
 	growth := 0
 	for key := range c.rows {
 		if p.counts.rows[key] == nil && !strings.HasPrefix(key, gapPrefix) {
 			growth += len(key) + rowOverhead
 		}
 	}
-	if storeFull && growth > 0 && p.counts.bytes+growth > maxPendingBytesWhenFull {
+	if growth > 0 && p.counts.bytes+growth > maxPendingBytesWhenFull {
 		p.Gap(gapFull, 1)
 		return false
 	}

@@ -257,5 +257,5 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 			return false, err
 		}
 	}
-	return !t.storeFull || s.pending.Add(*counts, true), nil
+	return !t.storeFull || s.pending.AddIfRoom(counts), nil
 }

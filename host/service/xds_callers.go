@@ -38,10 +38,8 @@ func (p *Plane) recordXDSCallers(tx store.Tx, service string, actors []string) e
 	if err != nil {
 		return err
 	}
-	var counts audit.Counts
 	for _, actor := range actors {
-		counts.XDSCaller(actor)
+		pending.Counts().XDSCaller(actor)
 	}
-	pending.Add(counts, false)
 	return pending.Save(tx)
 }
