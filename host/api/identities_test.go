@@ -466,7 +466,8 @@ func TestExpiry(t *testing.T) {
 	if took := time.Since(begin); status.Code(err) != codes.Unauthenticated || took < life-2*time.Second {
 		t.Errorf("after %s the watch ended with %v", took, err)
 	}
-	if _, err := beats.CloseAndRecv(); status.Code(err) != codes.Unauthenticated {
+	// Streams end concurrently, so closing this one could still deregister it.
+	if err := beats.RecvMsg(new(donav1.RegisterAck)); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("the registration ended with %v", err)
 	}
 	if _, err := donav1.NewControlPlaneClient(conn).ReportStats(ctx(t), &donav1.StatsBatch{}); status.Code(err) != codes.Unauthenticated && status.Code(err) != codes.Unavailable {
