@@ -156,8 +156,8 @@ func forkExit(context.Context, string, *pluginv1.EvaluateReply) error {
 	return nil
 }
 
-// hog takes memory until there is none. It needs the host to have limited it: how
-// the machine ends such a process is not what the test is about.
+// hog crashes by exceeding the address space limit, which the host must have set.
+// It uses one allocation, because the runtime may spend seconds zeroing smaller ones.
 func hog(context.Context, string, *pluginv1.EvaluateReply) error {
 	var most unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_AS, &most); err != nil {
@@ -166,11 +166,8 @@ func hog(context.Context, string, *pluginv1.EvaluateReply) error {
 	if most.Cur > 16<<30 {
 		return errors.New("nothing limits the address space")
 	}
-	var all [][]byte
-	for {
-		all = append(all, make([]byte, 512<<20)) // reserved, not touched
-		runtime.KeepAlive(all)
-	}
+	runtime.KeepAlive(make([]byte, most.Cur))
+	return errors.New("the address space limit was not enforced")
 }
 
 // spin burns every processor it gets and looks at no deadline.

@@ -83,7 +83,7 @@
 //	stderr N         N MiB, a line of 1 MiB and binary on stderr
 //	stdout N         N MiB through os.Stdout
 //	lines            70 KB and 1 MB lines on descriptor 1
-//	hog              takes memory until the runtime gives up
+//	hog              allocates more than its address space limit
 //	spin             burns all processors
 //	files            opens files until it gets no more, answers with how many
 //	leave            leaves directories, pipes and links behind
