@@ -44,6 +44,8 @@ type load struct {
 	unknown  int
 	refused  int
 
+	failedOverAgain func() bool // set by awaitFailover
+
 	stop atomic.Bool
 	wg   sync.WaitGroup
 }
@@ -165,6 +167,16 @@ func (l *load) more(t *testing.T, n int) {
 	redistest.Await(t, fmt.Sprint(n, " more hard writes"), func() bool { return l.acknowledged() >= from+n })
 }
 
+// awaitFailover waits until the Sentinels replace old. With a short down-after, a
+// Sentinel sometimes fails over again while it reconnects to the new master. That may
+// lose best-effort writes, so end then checks only the durable ones.
+func (l *load) awaitFailover(t *testing.T, g *redistest.Group, old *redistest.Server) {
+	t.Helper()
+	redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
+	epoch := g.Epoch(t)
+	l.failedOverAgain = func() bool { return g.Epoch(t) > epoch }
+}
+
 // end stops the load and compares what is there with what was acknowledged, and
 // with soft writes that were since the given time.
 func (l *load) end(t *testing.T, s store.Store, softSince time.Time) {
@@ -198,18 +210,26 @@ func (l *load) end(t *testing.T, s store.Store, softSince time.Time) {
 			keys = append(keys, "soft/"+line)
 		}
 	}
-	must(t, s.View(context.Background(), func(tx store.ReadTx) error {
-		records, err := tx.GetMany(keys...)
-		if err != nil {
-			return err
-		}
-		for i, r := range records {
-			if !r.Exists() {
-				t.Errorf("%s was acknowledged after the fault and is lost", keys[i])
+	var missing []string
+	redistest.Await(t, "the best-effort writes can be read", func() bool {
+		return s.View(context.Background(), func(tx store.ReadTx) error {
+			records, err := tx.GetMany(keys...)
+			missing = nil
+			for i, r := range records {
+				if !r.Exists() {
+					missing = append(missing, keys[i])
+				}
 			}
-		}
-		return nil
-	}))
+			return err
+		}) == nil
+	})
+	switch {
+	case len(missing) == 0:
+	case l.failedOverAgain != nil && l.failedOverAgain():
+		t.Logf("an additional failover lost %d best-effort writes", len(missing))
+	default:
+		t.Errorf("%d best-effort writes acknowledged after the fault are lost, including %s", len(missing), missing[0])
+	}
 	l.h.Check(t)
 	t.Logf("%d hard lines acknowledged, %d lost, %d outcomes unknown, %d refusals, longest gap of soft writes %s, %d soft writes checked",
 		len(l.hard), lost, l.unknown, l.refused, l.gap.Round(time.Millisecond), len(keys))
@@ -291,7 +311,7 @@ func TestKilledMaster(t *testing.T) {
 		old := g.Master(t)
 		old.Kill()
 		l.mark()
-		redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
+		l.awaitFailover(t, g, old)
 		redistest.Await(t, "soft writes go on", func() bool {
 			return put(hosts[0], store.Soft, "x", "") == nil && put(hosts[1], store.Soft, "x", "") == nil
 		})
@@ -347,7 +367,7 @@ func TestStoppedMaster(t *testing.T) {
 		old := g.Master(t)
 		old.Stop()
 		l.mark()
-		redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
+		l.awaitFailover(t, g, old)
 		redistest.Await(t, "soft writes go on", func() bool { return put(hosts[0], store.Soft, "x", "") == nil })
 		since = time.Now()
 		old.Continue()

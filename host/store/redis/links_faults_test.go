@@ -60,7 +60,7 @@ func TestPartition(t *testing.T) {
 			}
 			n.Split(side...)
 			cut := time.Now()
-			redistest.Await(t, "another master", func() bool { return n.Master(t) != old })
+			l.awaitFailover(t, n.Group, old)
 			redistest.Await(t, "soft writes of the majority", func() bool { return put(hosts[1], store.Soft, "x", "") == nil })
 			redistest.Await(t, "the hosts' state", func() bool { return state(hosts[1]) != "ready" && state(hosts[0]) != "ready" })
 			redistest.Await(t, "two seconds of it", func() bool { return time.Since(cut) > 2*time.Second })
