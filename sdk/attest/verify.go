@@ -351,17 +351,7 @@ func (v *verifier) result(pages int) (*Result, error) {
 	if err := v.continues(r, checked, open); err != nil {
 		return nil, err
 	}
-	switch {
-	case r.Entries == 0:
-		open("anything about entries: the requested range is empty")
-	case r.FirstSeq > 1 && r.Older != nil:
-		open("events up to entry %d: they are archived in segment files (%s on the host) or have expired; run dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
-	case r.FirstSeq > 1:
-		open("events before entry %d: they were not requested or are not included", r.FirstSeq)
-	}
-	if r.LastSeq < l.Head.Seq {
-		open("events after entry %d, up to the head %d: they were not requested", r.LastSeq, l.Head.Seq)
-	}
+	v.describeRange(r, open)
 	if unnamed > 0 {
 		open("data residency of %s: the entries list no allowed regions", counted(unnamed, "call"))
 	}
@@ -377,6 +367,27 @@ func (v *verifier) result(pages int) (*Result, error) {
 	open("that entries not previously verified are original: anyone with the signing key can sign a different history")
 	open("that clients reported every decision: the log contains only reported decisions")
 	return r, nil
+}
+
+// describeRange lists the parts of the chain that the reports do not cover.
+func (v *verifier) describeRange(r *Result, open func(string, ...any)) {
+	if r.Entries == 0 {
+		open("anything about entries: the requested range is empty")
+	}
+	oldest := uint64(1)
+	if r.Older != nil {
+		oldest = r.Older.LastSeq + 1
+		open("events up to entry %d: they are archived in segment files (%s on the host) or have expired; run dona attest verify-segments and compare the last hash with %s", r.Older.LastSeq, r.Older.Segments, r.Older.LastHash)
+	}
+	if r.FirstSeq > oldest {
+		open("events before entry %d: they were not requested or are not included", r.FirstSeq)
+	}
+	if r.Entries > 0 && r.LastSeq < r.Head.Seq {
+		open("events after entry %d, up to the head %d: they were not requested", r.LastSeq, r.Head.Seq)
+	}
+	if v.first.FromUnix != 0 || v.first.ToUnix != 0 {
+		open("when calls were made: the time range selects by when hosts received the reports, so calls during an outage can appear after it")
+	}
 }
 
 // continues compares with what was seen before, and says what to remember.
