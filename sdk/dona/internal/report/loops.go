@@ -189,6 +189,10 @@ const tellPause = time.Minute
 // sendTimeout bounds one attempt.
 const sendTimeout = 10 * time.Second
 
+// outageRetry limits the backoff while hosts or their store are unavailable, because
+// rollouts and statistics wait for reports. An overloaded host gets the full backoff.
+const outageRetry = 5 * time.Second
+
 // deliver sends a batch until a host answered it, one way or the other. The fence
 // of a reporter may turn against it (another process with its id, a host that
 // forgot): then it goes on under a new id, and deliver returns true.
@@ -200,6 +204,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		r.dropped.Add(items)
 		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
 	}
+	droppedBefore := r.Stats().Dropped
 	for try := 0; ; try++ {
 		ctx, cancel := context.WithTimeout(r.sendCtx, sendTimeout)
 		ack, err := r.cfg.Send(ctx, try, b)
@@ -232,6 +237,14 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		case codes.InvalidArgument, codes.PermissionDenied, codes.Unimplemented, codes.FailedPrecondition:
 			lose(err)
 			return false
+		case codes.Unavailable:
+			retry.Max = outageRetry
+		default:
+			retry.Max = 0
+		}
+		if dropped := r.Stats().Dropped - droppedBefore; dropped > 0 && time.Since(r.warnedFull) >= tellPause {
+			r.warnedFull = time.Now()
+			r.cfg.Log.Warn("dropping report items until a host accepts reports again", "dropped", dropped, "error", err)
 		}
 		if !r.pause(retry.Next(false)) {
 			lose(context.Cause(r.sendCtx))

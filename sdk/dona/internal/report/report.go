@@ -79,6 +79,7 @@ type Reporter struct {
 	folded     chan struct{} // the folder has ended
 	sent       chan struct{} // the sender has ended
 	told       time.Time     // when it was last said that a host did not count items; of the sender alone
+	warnedFull time.Time     // when drops during retries were last logged; used only by the sender
 	counted    bool          // the last host to answer accepts exposure counts; used only by the sender
 	sendCtx    context.Context
 	sendCancel context.CancelCauseFunc
