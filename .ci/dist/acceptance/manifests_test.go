@@ -111,6 +111,15 @@ func TestChartAcceptsEmptyValues(t *testing.T) {
 	}
 }
 
+func TestChartAcceptsHostSettings(t *testing.T) {
+	got := render(t, "--set", "host.config.identity.ttl=5m,host.config.store.redis.cluster=blue,host.config.plugins.probe.mine.env.KEY=value")
+	for _, want := range []string{"ttl: 5m", "cluster: blue", "KEY: value"} {
+		if config := got["ConfigMap/dodona-host"].Data["dona.yaml"]; !strings.Contains(config, want) {
+			t.Errorf("the configuration lacks %q:\n%s", want, config)
+		}
+	}
+}
+
 func TestChartRejectsInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"host.replicas=2":               "requires redis.url",
@@ -125,6 +134,9 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		"redis.url=redis:6379":              "/redis/url",
 		"services.Web.namespace=shop":       "Web",
 		"host.config.kubernetes.audience=x": "must be dodona",
+		"host.config.identity.tll=5m":       "host.config.identity.tll is not a setting",
+		"host.config.store.redis.clustr=a":  "host.config.store.redis.clustr is not a setting",
+		"host.config.sesion.heartbeat=5s":   "host.config.sesion is not a setting",
 
 		"extraAccounts[0].namespace=a,extraAccounts[0].service_account=b,extraAccounts[0].identity=web": "/extraAccounts/0/identity",
 	} {
