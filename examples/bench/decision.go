@@ -25,40 +25,39 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 
+// decisionJob alternates all sizes and baselines, so that a change in the machine's speed
+// affects both sides of every ratio.
 func decisionJob() ([]row, error) {
-	var rows, parallel []row
-	byEndpoints := map[int]float64{}
+	deciders := map[int]func() func(){}
+	var sides []func() (float64, error)
 	for _, n := range []int{100, 1000, 10_000} {
 		ours, stop, err := decider(n)
 		if err != nil {
 			return nil, err
 		}
-		sides := []func() (float64, error){nsPerOp(200_000, ours())}
+		defer stop()
+		deciders[n] = ours
+		sides = append(sides, nsPerOp(200_000, ours()))
 		if n <= 1000 {
 			peer, err := leastRequest(n)
 			if err != nil {
-				stop()
 				return nil, err
 			}
 			sides = append(sides, nsPerOp(200_000, peer))
 		}
-		m, err := turns(5*repeats, sides...) // short rounds vary by a third on a shared machine
-		if err == nil && n == 1000 {
-			parallel, err = parallelDecisions(ours)
-		}
-		stop()
-		if err != nil {
-			return nil, err
-		}
-		byEndpoints[n] = m[0]
-		r := row{work: fmt.Sprintf("%d endpoints", n), ours: m[0], unit: "ns"}
-		if len(m) > 1 {
-			r.peer, r.what, r.limit = m[1], "grpc-go least_request, pick and done only", 1.5
-		}
-		rows = append(rows, r)
 	}
-	rows = append(rows, row{"10,000 vs. 1,000 endpoints", byEndpoints[10_000], byEndpoints[1000], "ns", "1,000 endpoints", 1.2, false, nil})
-	return append(rows, parallel...), nil
+	m, err := turns(5*repeats, sides...) // short rounds vary by a third on a shared machine
+	if err != nil {
+		return nil, err
+	}
+	parallel, err := parallelDecisions(deciders[1000])
+	const grpcGo = "grpc-go least_request, pick and done only"
+	return append([]row{
+		{work: "100 endpoints", ours: m[0], peer: m[1], unit: "ns", what: grpcGo, limit: 1.5},
+		{work: "1000 endpoints", ours: m[2], peer: m[3], unit: "ns", what: grpcGo, limit: 1.5},
+		{work: "10000 endpoints", ours: m[4], unit: "ns"},
+		{work: "10,000 vs. 1,000 endpoints", ours: m[4], peer: m[2], unit: "ns", what: "1,000 endpoints", limit: 1.2},
+	}, parallel...), err
 }
 
 // parallelDecisions compares two goroutines with one, in decisions a second.
