@@ -19,6 +19,10 @@ import (
 	"github.com/dodona-project/dodona/host/store/storetest"
 )
 
+// downAfter is for tests that expect one failover per fault. With one second, a Sentinel
+// sometimes marks the new master down too, and that failover loses best-effort writes.
+const downAfter = 2 * time.Second
+
 // rounds is how often a fault is made: more with REPEAT=1.
 func rounds(few, many int) int {
 	if os.Getenv("REPEAT") != "" {
@@ -43,8 +47,6 @@ type load struct {
 	gap      time.Duration // longest time without a soft write since mark
 	unknown  int
 	refused  int
-
-	failedOverAgain func() bool // set by awaitFailover
 
 	stop atomic.Bool
 	wg   sync.WaitGroup
@@ -167,16 +169,6 @@ func (l *load) more(t *testing.T, n int) {
 	redistest.Await(t, fmt.Sprint(n, " more hard writes"), func() bool { return l.acknowledged() >= from+n })
 }
 
-// awaitFailover waits until the Sentinels replace old. With a short down-after, a
-// Sentinel sometimes fails over again while it reconnects to the new master. That may
-// lose best-effort writes, so end then checks only the durable ones.
-func (l *load) awaitFailover(t *testing.T, g *redistest.Group, old *redistest.Server) {
-	t.Helper()
-	redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
-	epoch := g.Epoch(t)
-	l.failedOverAgain = func() bool { return g.Epoch(t) > epoch }
-}
-
 // end stops the load and compares what is there with what was acknowledged, and
 // with soft writes that were since the given time.
 func (l *load) end(t *testing.T, s store.Store, softSince time.Time) {
@@ -210,26 +202,18 @@ func (l *load) end(t *testing.T, s store.Store, softSince time.Time) {
 			keys = append(keys, "soft/"+line)
 		}
 	}
-	var missing []string
-	redistest.Await(t, "the best-effort writes can be read", func() bool {
-		return s.View(context.Background(), func(tx store.ReadTx) error {
-			records, err := tx.GetMany(keys...)
-			missing = nil
-			for i, r := range records {
-				if !r.Exists() {
-					missing = append(missing, keys[i])
-				}
-			}
+	must(t, s.View(context.Background(), func(tx store.ReadTx) error {
+		records, err := tx.GetMany(keys...)
+		if err != nil {
 			return err
-		}) == nil
-	})
-	switch {
-	case len(missing) == 0:
-	case l.failedOverAgain != nil && l.failedOverAgain():
-		t.Logf("an additional failover lost %d best-effort writes", len(missing))
-	default:
-		t.Errorf("%d best-effort writes acknowledged after the fault are lost, including %s", len(missing), missing[0])
-	}
+		}
+		for i, r := range records {
+			if !r.Exists() {
+				t.Errorf("%s was acknowledged after the fault and is lost", keys[i])
+			}
+		}
+		return nil
+	}))
 	l.h.Check(t)
 	t.Logf("%d hard lines acknowledged, %d lost, %d outcomes unknown, %d refusals, longest gap of soft writes %s, %d soft writes checked",
 		len(l.hard), lost, l.unknown, l.refused, l.gap.Round(time.Millisecond), len(keys))
@@ -299,7 +283,7 @@ func TestCutAndKilled(t *testing.T) {
 // lost. S8: so again, soon after.
 func TestKilledMaster(t *testing.T) {
 	t.Parallel()
-	g := redistest.StartGroup(t, 2, time.Second, redistest.Safe...)
+	g := redistest.StartGroup(t, 2, downAfter, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 2, 2)
 	if d := hosts[0].Info().Durability; d != "durable" {
 		t.Errorf("durability: %s", d)
@@ -311,7 +295,7 @@ func TestKilledMaster(t *testing.T) {
 		old := g.Master(t)
 		old.Kill()
 		l.mark()
-		l.awaitFailover(t, g, old)
+		redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
 		redistest.Await(t, "soft writes go on", func() bool {
 			return put(hosts[0], store.Soft, "x", "") == nil && put(hosts[1], store.Soft, "x", "") == nil
 		})
@@ -358,7 +342,7 @@ func (l *load) gapNow() time.Duration {
 // had been: what it takes then is acknowledged to nobody.
 func TestStoppedMaster(t *testing.T) {
 	t.Parallel()
-	g := redistest.StartGroup(t, 2, time.Second, redistest.Safe...)
+	g := redistest.StartGroup(t, 2, downAfter, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 2, 2)
 	l := startLoad(t, hosts, 3)
 	var since time.Time
@@ -367,7 +351,7 @@ func TestStoppedMaster(t *testing.T) {
 		old := g.Master(t)
 		old.Stop()
 		l.mark()
-		l.awaitFailover(t, g, old)
+		redistest.Await(t, "another master", func() bool { return g.Master(t) != old })
 		redistest.Await(t, "soft writes go on", func() bool { return put(hosts[0], store.Soft, "x", "") == nil })
 		since = time.Now()
 		old.Continue()

@@ -43,6 +43,9 @@ func networkHosts(t *testing.T, n *redistest.Network, replicas int, names ...str
 // over both sides.
 func TestPartition(t *testing.T) {
 	redistest.Partitions(t, func(t *testing.T, n *redistest.Network, replicas int) {
+		for _, s := range n.Sentinels {
+			s.Do("SENTINEL", "SET", n.Name, "down-after-milliseconds", downAfter.Milliseconds())
+		}
 		hosts := networkHosts(t, n, 2, "near", "far")
 		if d := hosts[0].Info().Durability; d != "durable" {
 			t.Errorf("durability: %s", d)
@@ -60,7 +63,7 @@ func TestPartition(t *testing.T) {
 			}
 			n.Split(side...)
 			cut := time.Now()
-			l.awaitFailover(t, n.Group, old)
+			redistest.Await(t, "another master", func() bool { return n.Master(t) != old })
 			redistest.Await(t, "soft writes of the majority", func() bool { return put(hosts[1], store.Soft, "x", "") == nil })
 			redistest.Await(t, "the hosts' state", func() bool { return state(hosts[1]) != "ready" && state(hosts[0]) != "ready" })
 			redistest.Await(t, "two seconds of it", func() bool { return time.Since(cut) > 2*time.Second })

@@ -326,19 +326,6 @@ func (g *Group) MasterBy(t testing.TB, sentinel *Server) *Server {
 	return nil
 }
 
-// Epoch returns the highest configuration epoch among the running Sentinels.
-// Every failover increases it.
-func (g *Group) Epoch(t testing.TB) (epoch int) {
-	t.Helper()
-	for _, sentinel := range g.Sentinels {
-		if sentinel.cmd != nil {
-			n, _ := strconv.Atoi(g.master(t, sentinel)["config-epoch"])
-			epoch = max(epoch, n)
-		}
-	}
-	return epoch
-}
-
 // URL is the group's address for the store.
 func (g *Group) URL() string {
 	var addrs []string
