@@ -105,6 +105,10 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 		h.failed = true
 		return failureDelay, p.save(ctx, scope, claim, fallback(stored.plan.Plan, in.Strategy, failure), nil, 0)
 	}
+	// If the plugin was replaced meanwhile, either version may have made the plan.
+	if now := p.pluginDigest(in.Strategy); now != want.plugin && now != unknown && want.plugin != unknown {
+		return 0, ErrStale
+	}
 	if refresh > 0 {
 		refresh = max(refresh, minRefresh)
 	}

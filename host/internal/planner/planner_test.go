@@ -28,9 +28,10 @@ import (
 
 // strategy returns a plan whose Choices is the plugin's version.
 type strategy struct {
-	version atomic.Uint32
-	broken  atomic.Bool
-	cluster *cluster
+	version   atomic.Uint32
+	upgradeTo atomic.Uint32 // if set, becomes the version as the next call begins
+	broken    atomic.Bool
+	cluster   *cluster
 }
 
 func (s *strategy) Changed() <-chan struct{} { return nil }
@@ -39,6 +40,9 @@ func (s *strategy) Version(string) string    { return fmt.Sprint(s.version.Load(
 func (s *strategy) Compile(_ context.Context, _ string, _ *structpb.Struct, req *pluginv1.CompileRequest) (*donav1.Plan, time.Duration, error) {
 	if s.broken.Load() {
 		return nil, 0, errors.New("broken")
+	}
+	if next := s.upgradeTo.Swap(0); next != 0 {
+		s.version.Store(next)
 	}
 	s.cluster.compiles.Add(1)
 	s.cluster.lastLabel.Store(req.Candidates[0].Labels["tier"])
@@ -157,6 +161,22 @@ var scenarios = map[string]func(c *cluster){
 		c.expect(2, 2, 30, 42)
 		stop()
 		c.expect(1, 3, 20, 41)
+	},
+	"upgrade during a compilation": func(c *cluster) {
+		a, stop := c.start("a", 1)
+		c.expect(1, 1, 1, 1)
+		a.upgradeTo.Store(2)
+		c.setLabel(c, "iron")
+		for begin := time.Now(); a.version.Load() != 2; synctest.Wait() {
+			if time.Since(begin) > time.Second {
+				c.Fatal("the plugin was not called")
+			}
+			time.Sleep(time.Millisecond)
+		}
+		// If version 2's plan were recorded as version 1's, host b would keep it.
+		stop()
+		c.start("b", 1)
+		c.expect(1, 1, 2, 2)
 	},
 	"labels": func(c *cluster) {
 		c.start("a", 1)
