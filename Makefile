@@ -109,7 +109,7 @@ compat: ## check the API, stored data and clients against the last release
 
 .PHONY: test-dist
 test-dist: ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
-	@.ci/install curl helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
+	@.ci/install curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
 	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'

@@ -43,7 +43,7 @@ func testComponents(t *testing.T) {
 	n.apply("-f", "testdata/components.yaml")
 	host := n.start(hosts, 0)
 	host.awaitProbes()
-	host.exec.checkVersions(t, "dona-kube")
+	host.exec.checkVersions(t, "v"+version(t), "dona-kube")
 	dona := n.login("dodona-operator", "")
 	for _, plugin := range []string{"strategy/least-connections", "strategy/local-first"} {
 		dona.await(t, `"state":"ready"`, "--json", "plugin", "inspect", plugin)

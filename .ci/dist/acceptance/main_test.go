@@ -150,12 +150,12 @@ func (r runner) start(t *testing.T, args ...string) (stop func() error) {
 	return stop
 }
 
-func (r runner) checkVersions(t *testing.T, programs ...string) {
+func (r runner) checkVersions(t *testing.T, want string, programs ...string) {
 	t.Helper()
 	for _, program := range programs {
 		for _, arg := range []string{"version", "--version"} {
-			if got := strings.Fields(r.run(t, program, arg)); len(got) < 2 || got[0] != program || got[1] != "v"+version(t) {
-				t.Errorf("%s %s printed %q, want v%s", program, arg, got, version(t))
+			if got := strings.Fields(r.run(t, program, arg)); len(got) < 2 || got[0] != program || got[1] != want {
+				t.Errorf("%s %s printed %q, want %s", program, arg, got, want)
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func TestArchive(t *testing.T) {
 	dir := scratch(t)
 	local.run(t, "tar", "-xf", artifact(t, "*_linux_"+runtime.GOARCH+".tar.gz"), "-C", dir, "--strip-components=1")
 	user := isolated.as("65534", "65534", dir+"/bin")
-	user.checkVersions(t, programs...)
+	user.checkVersions(t, "v"+version(t), programs...)
 	user.run(t, "dona", "demo")
 }
 
@@ -80,7 +80,7 @@ func testPackage(t *testing.T, dir, ip, installer, remover string) {
 	system := local.with("chroot", dir, "env", "-u", "TMPDIR")
 	install := strings.Fields(installer + " /tmp/package")
 	system.run(t, install...)
-	system.checkVersions(t, programs...)
+	system.checkVersions(t, "v"+version(t), programs...)
 	system.run(t, "bash", "-ec", ". /usr/share/bash-completion/completions/dona; complete -p dona")
 
 	unit := readFile(t, dir+"/usr/lib/systemd/system/dona-host.service")
