@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -57,24 +58,15 @@ func (w *watches) remove(a *watch) {
 	}
 }
 
-func (w *watches) services() (names []string) {
+// list returns the open watches by service.
+func (w *watches) list() map[string][]*watch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for name := range w.open {
-		names = append(names, name)
+	all := make(map[string][]*watch, len(w.open))
+	for name, open := range w.open {
+		all[name] = slices.Collect(maps.Keys(open))
 	}
-	return names
-}
-
-// enforce ends the watches of a service that its sharing shuts out.
-func (w *watches) enforce(name string, shared *donav1.SharedService) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for a := range w.open[name] {
-		if !service.MayWatch(shared, a.caller, a.region) {
-			a.end(errNotShared)
-		}
-	}
+	return all
 }
 
 // sharings are who may watch which service, as it was read last. They are for when
@@ -164,8 +156,14 @@ func shutOut(ctx context.Context, err error) error {
 func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	notice := s.Store.Watch(ctx, service.SharedPrefix)
 	for {
-		for name, shared := range s.sharing(ctx, s.watches.services()) {
-			s.watches.enforce(name, shared)
+		// A watch that opens after this list may be admitted by a newer rule than the one read below.
+		watching := s.watches.list()
+		for name, shared := range s.sharing(ctx, slices.Collect(maps.Keys(watching))) {
+			for _, a := range watching[name] {
+				if !service.MayWatch(shared, a.caller, a.region) {
+					a.end(errNotShared)
+				}
+			}
 		}
 		select {
 		case <-ctx.Done():
