@@ -194,8 +194,6 @@ func server(t *testing.T) *httptest.Server {
 
 func TestHTTP(t *testing.T) {
 	s := server(t)
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
 	for _, c := range []struct{ url, want string }{
 		{s.URL + "/list?token=" + planted, "http://h:1 http://h:2+u"},
 		{s.URL + "/moved?token=" + planted, "http://h:1 http://h:2+u"},
@@ -207,7 +205,7 @@ func TestHTTP(t *testing.T) {
 		{s.URL + "/away?token=" + planted, "!redirects to another host"},
 		{s.URL + "/metadata?token=" + planted, "!redirects to another host"},
 		{s.URL + "/empty?token=" + planted, "!has no usable proxy"},
-		{gone.URL + "/?token=" + planted, "!cannot fetch the list: dial tcp"},
+		{"http://127.0.0.1:1/?token=" + planted, "!cannot fetch the list: dial tcp"},
 		{"http://169.254.169.254/" + planted, "!metadata address"},
 		{"http://[fe80::1]/" + planted, "!link-local address"},
 	} {

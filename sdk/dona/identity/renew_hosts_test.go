@@ -10,10 +10,9 @@ import (
 )
 
 func TestRenewPrefersTheErrorOfAHostThatResponds(t *testing.T) {
-	untrusted, down := httptest.NewTLSServer(nil), httptest.NewServer(nil)
+	untrusted := httptest.NewTLSServer(nil)
 	defer untrusted.Close()
-	down.Close()
-	a, b := untrusted.Listener.Addr().String(), down.Listener.Addr().String()
+	a, b := untrusted.Listener.Addr().String(), "127.0.0.1:1"
 	source := svidtest.NewCA(t, "example.org").Source("/svc/web")
 	for _, hosts := range []string{a + "," + b, b + "," + a} {
 		if _, err := identity.Renew(t.Context(), hosts, source); err == nil || !strings.Contains(err.Error(), "handshake failed") {

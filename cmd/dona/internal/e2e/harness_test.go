@@ -8,19 +8,18 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/host/spawn/spawntest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -88,23 +87,13 @@ func (s *sandbox) must(err error) {
 	}
 }
 
-var portsUsed atomic.Int32
-
-// freePort stays below the ephemeral range, so that no outgoing connection takes the
-// port before its server starts.
-func (s *sandbox) freePort() string {
-	for range 1000 {
-		port := strconv.Itoa(20000 + (os.Getpid()*100+int(portsUsed.Add(1)))%12000)
-		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
-			s.must(l.Close())
-			return port
-		}
-	}
-	s.Fatal("no free port")
-	return ""
+func (s *sandbox) freeAddress() string {
+	address, err := loopback.Free()
+	s.must(err)
+	return address
 }
 
-func (s *sandbox) freeAddress() string { return "127.0.0.1:" + s.freePort() }
+func (s *sandbox) freePort() string { return strings.TrimPrefix(s.freeAddress(), "127.0.0.1:") }
 
 func (s *sandbox) write(name, text string) {
 	s.must(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/host/loopback"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
@@ -27,7 +28,14 @@ const (
 
 // closedPort is an address where nobody listens.
 func closedPort(t testing.TB) *proxytest.Server {
-	s := proxytest.Start(t, proxytest.Options{Protocol: httpProxy})
+	address, err := loopback.Free() // an ephemeral port could go to the next listener
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := proxytest.Listen(address, proxytest.Options{Protocol: httpProxy})
+	if err != nil {
+		t.Fatal(err)
+	}
 	s.Close()
 	return s
 }

@@ -92,7 +92,7 @@ func TestNobodyGoesAhead(t *testing.T) {
 	if _, err := io.WriteString(first, getPath("first", manyLogin)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first one waits", func() bool { return g.Stats.Waiting.Load() == 1 })
+	eventually(t, "the first one waits", func() bool { return g.Queued() == 1 })
 	room := &rule{Routing: r.Routing, proxies: []*proxy{{id: r.proxies[0].id, version: 1, at: r.proxies[0].at, capacity: 1}}}
 	g.view.set(room) // and nobody was woken for it
 	if _, err := io.WriteString(second, getPath("second", oneLogin)); err != nil {
