@@ -50,6 +50,7 @@ func TestSyncKeepsProxyIDs(t *testing.T) {
 		}
 		c.reload(h, "", "d")
 		c.publish(strings.Replace(fileDocument, "interval", "mode: accumulate, interval", 1))
+		time.Sleep(100 * time.Millisecond) // the host polls for the new mode
 		c.reload(h, "e f", "d e f")
 	})
 }
