@@ -75,26 +75,46 @@ func (w *watches) list() map[string][]*watch {
 type sharings struct {
 	mu    sync.Mutex
 	by    map[string]*donav1.SharedService
-	since uint64 // revision of the newest read of all
+	since uint64            // revision of the newest read of all
+	noted map[string]uint64 // revisions of the entries noted since the latest read of all began
 }
 
 // note keeps what was read at a revision, unless a newer read of all has been made.
 func (k *sharings) note(name string, shared *donav1.SharedService, revision uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if _, have := k.by[name]; revision < k.since || !have && len(k.by) >= limits.Services {
+	if _, have := k.by[name]; revision < max(k.since, k.noted[name]) || !have && len(k.by) >= limits.Services {
 		return
 	}
+	if k.noted == nil {
+		k.noted = map[string]uint64{}
+	}
+	k.noted[name] = revision
 	if k.by == nil {
 		k.by = map[string]*donav1.SharedService{}
 	}
 	k.by[name] = shared
 }
 
-// replace keeps all, and forgets what else there was: it may have changed.
+// begin is called before a read of all.
+func (k *sharings) begin() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	clear(k.noted)
+}
+
+// replace stores the result of a read of all. It keeps the entries that were noted
+// meanwhile and are at least as new, and drops the others, which may have changed.
 func (k *sharings) replace(all map[string]*donav1.SharedService, revision uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	for name, noted := range k.noted {
+		if noted >= revision {
+			all[name] = k.by[name]
+		} else {
+			delete(k.noted, name)
+		}
+	}
 	k.by, k.since = all, revision
 }
 
@@ -158,7 +178,7 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	for {
 		// A watch that opens after this list may be admitted by a newer rule than the one read below.
 		watching := s.watches.list()
-		for name, shared := range s.sharing(ctx, slices.Collect(maps.Keys(watching))) {
+		for name, shared := range s.sharing(ctx) {
 			for _, a := range watching[name] {
 				if !service.MayWatch(shared, a.caller, a.region) {
 					a.end(errNotShared)
@@ -176,14 +196,16 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	}
 }
 
-// sharing reads who may watch each of the services, without those that it cannot
-// read.
-func (s *ControlPlane) sharing(ctx context.Context, services []string) map[string]*donav1.SharedService {
+// sharing reads the rules of the watched services, omitting unreadable ones.
+func (s *ControlPlane) sharing(ctx context.Context) map[string]*donav1.SharedService {
 	all := map[string]*donav1.SharedService{}
 	var revision uint64
+	s.sharings.begin()
 	if err := s.Store.View(ctx, func(tx store.ReadTx) error {
 		clear(all)
 		revision = tx.Revision()
+		// A watch that is not in this list reads its rule at this revision or a later one.
+		services := slices.Collect(maps.Keys(s.watches.list()))
 		if err := s.Plane.FetchShared(tx, services); err != nil {
 			return err
 		}
