@@ -26,11 +26,19 @@ import (
 // In a Cluster all keys of a store lie in one slot, whoever of the nodes is asked
 // for it; and when the slot moves, the store moves with it.
 func TestCluster(t *testing.T) {
-	settings := append([]string{"cluster-enabled", "yes", "cluster-require-full-coverage", "no"}, redistest.Safe...)
-	left, right := redistest.Start(t, settings...), redistest.Start(t, settings...)
+	// The default bus port, 10000 above the client port, may belong to another test.
+	node := func() (s *redistest.Server, busPort string) {
+		bus, err := loopback.Free()
+		must(t, err)
+		_, busPort, _ = strings.Cut(bus, ":")
+		settings := []string{"cluster-enabled", "yes", "cluster-port", busPort, "cluster-require-full-coverage", "no"}
+		return redistest.Start(t, append(settings, redistest.Safe...)...), busPort
+	}
+	left, _ := node()
+	right, rightBus := node()
 	left.Do("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
 	right.Do("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
-	left.Do("CLUSTER", "MEET", "127.0.0.1", right.Port())
+	left.Do("CLUSTER", "MEET", "127.0.0.1", right.Port(), rightBus)
 	redistest.Await(t, "the nodes know each other's slots", func() bool {
 		for _, s := range []*redistest.Server{left, right} {
 			info := fmt.Sprint(s.Do("CLUSTER", "INFO"))
