@@ -188,6 +188,6 @@ func restoreStore(dir string, fresh *os.File, tail *io.SectionReader, archive bo
 		return err
 	}
 	st.revision = f.head.reserved + restoreGap
-	_, err = f.write(st, newDirty(), st.revision, f.head.clock)
+	_, err = f.write(st, newDirty(st.revision), st.revision, f.head.clock)
 	return err
 }

@@ -4,8 +4,8 @@ import "github.com/dodona-project/dodona/host/store"
 
 // disk is where the state is kept across restarts.
 type disk interface {
-	// write makes target durable in one step. changed names at least all that
-	// differs from the last target written. It returns the logs whose entries
+	// write makes target durable in one step. changed names the logs that may
+	// differ from the last target written. It returns the logs whose entries
 	// up to there can be read from the disk from now on. store.ErrFull and
 	// store.ErrReadOnly mean that nothing was written and that it can be tried
 	// again; after any other error nothing about the disk is known.

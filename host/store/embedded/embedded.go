@@ -146,7 +146,7 @@ func OpenMemory(o Options) *Store {
 
 func run(b *backend, o Options) *Store {
 	b.log, b.fatal, b.every, b.probe = o.Logger, o.Fatal, o.Flush, o.Probe
-	b.dirty = newDirty()
+	b.dirty = newDirty(b.cur.revision)
 	engine := store.New(b, store.Options{Relist: o.Relist})
 	b.notify = engine.NotifyAll
 	b.start()

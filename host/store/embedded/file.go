@@ -1,14 +1,11 @@
 package embedded
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"syscall"
 
@@ -186,146 +183,4 @@ func (f *file) close() error {
 		err = uerr
 	}
 	return err
-}
-
-// writer puts the difference of two states into a transaction of bbolt.
-type writer struct {
-	tx       *bbolt.Tx
-	head     head
-	from, to *state
-	heads    map[string]logHead
-	bytes    int64 // upper bound of what the file may grow by
-
-	records, indexes, logs *bbolt.Bucket // as far as there is something to write
-}
-
-func (w *writer) all(changed *dirty) error {
-	if len(changed.records) > 0 {
-		w.records = w.tx.Bucket(bucketRecords)
-	}
-	// In key order, consecutive writes use the same pages.
-	for _, key := range slices.Sorted(maps.Keys(changed.records)) {
-		if err := w.record(key); err != nil {
-			return err
-		}
-	}
-	if len(changed.members) > 0 {
-		w.indexes = w.tx.Bucket(bucketIndexes)
-	}
-	if err := w.members(changed.members); err != nil {
-		return err
-	}
-	if len(changed.logs) > 0 {
-		w.logs = w.tx.Bucket(bucketLogs)
-		w.logs.FillPercent = 0.9 // logs only grow at their ends
-	}
-	for log := range changed.logs {
-		if err := w.log(log); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *writer) record(key string) error {
-	old, had := w.from.records.get(key)
-	now, has := w.to.records.get(key)
-	if had && has && old.Version == now.Version {
-		return nil
-	}
-	k := []byte(key)
-	if had {
-		w.gone(kindRecord, recordSum(k, old))
-		if !has {
-			return w.records.Delete(k)
-		}
-	}
-	if !has {
-		return nil
-	}
-	value, sum := sealRecord(k, now)
-	return w.putSealed(w.records, kindRecord, k, value, sum)
-}
-
-func (w *writer) members(changed map[memberKey]struct{}) error {
-	var removed, added [][]byte
-	for key := range changed {
-		old, had := w.from.score(key)
-		now, has := w.to.score(key)
-		if had == has && old == now {
-			continue
-		}
-		if had {
-			removed = append(removed, indexKey(key.index, old, key.member))
-		}
-		if has {
-			added = append(added, indexKey(key.index, now, key.member))
-		}
-	}
-	slices.SortFunc(removed, bytes.Compare)
-	slices.SortFunc(added, bytes.Compare)
-	for _, key := range removed {
-		w.gone(kindIndex, checksum(kindIndex, key, nil))
-		if err := w.indexes.Delete(key); err != nil {
-			return err
-		}
-	}
-	for _, key := range added {
-		if err := w.put(w.indexes, kindIndex, key, nil); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *writer) log(log string) error {
-	w.bytes += 4 * treeDepth * pageSize // both ends of the log and their neighbours
-	old, _ := w.from.logs.get(log)
-	now, _ := w.to.logs.get(log)
-	for seq := max(old.last, now.trimmed) + 1; seq <= now.last; seq++ {
-		payload, _ := w.to.tail.get(logKey{log, seq})
-		if err := w.put(w.logs, kindLog, logEntryKey(log, seq), payload); err != nil {
-			return err
-		}
-	}
-	if now.last > old.last {
-		w.heads[log] = logHead{last: now.last}
-	}
-	for seq := old.trimmed + 1; seq <= min(now.trimmed, old.last); seq++ {
-		if err := w.trim(log, seq); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *writer) trim(log string, seq uint64) error {
-	key := logEntryKey(log, seq)
-	_, sum, err := unseal(kindLog, key, w.logs.Get(key))
-	if err != nil {
-		return fmt.Errorf("store: log %s: trim entry %d: %w", log, seq, err)
-	}
-	w.gone(kindLog, sum)
-	return w.logs.Delete(key)
-}
-
-func (w *writer) put(b *bbolt.Bucket, kind byte, key, rest []byte) error {
-	value, sum := seal(kind, key, rest)
-	return w.putSealed(b, kind, key, value, sum)
-}
-
-func (w *writer) putSealed(b *bbolt.Bucket, kind byte, key, value []byte, sum uint32) error {
-	w.head.digest += share(kind, sum)
-	w.head.entries++
-	if size := int64(len(key) + len(value)); kind == kindLog {
-		w.bytes += 4 * (size + elementSize) // consecutive entries share pages
-	} else {
-		w.bytes += size + (1+treeDepth)*pageSize
-	}
-	return b.Put(key, value)
-}
-
-func (w *writer) gone(kind byte, sum uint32) {
-	w.head.digest -= share(kind, sum)
-	w.head.entries--
 }

@@ -152,7 +152,7 @@ func (b *backend) flush() bool {
 		return true
 	}
 	t, changed, target := b.next, b.dirty, b.cur
-	b.next, b.dirty, b.inflight = newTicket(), newDirty(), t
+	b.next, b.dirty, b.inflight = newTicket(), newDirty(target.revision), t
 	reserved := b.reserved
 	for reserved-b.issued < revisionBlock/2 {
 		reserved += revisionBlock

@@ -19,7 +19,7 @@ var hashSeed = maphash.MakeSeed()
 
 // hashNode is a branch if it has children, and otherwise a bucket.
 type hashNode[V any] struct {
-	owner    *edit
+	owner    edit
 	children *[1 << branchBits]*hashNode[V]
 	entries  []hashEntry[V]
 }
@@ -31,28 +31,67 @@ type hashEntry[V any] struct {
 }
 
 func (m *hashMap[V]) get(key string) (value V, ok bool) {
-	hash, n := maphash.String(hashSeed, key), m.root
-	for rest := hash; n != nil && n.children != nil; rest >>= branchBits {
-		n = n.children[rest&branchMask]
-	}
-	if i := n.find(hash, key); i >= 0 {
-		return n.entries[i].value, true
+	if found := m.root.lookup(0, maphash.String(hashSeed, key), key); found != nil {
+		return *found, true
 	}
 	return value, false
 }
 
-func (m *hashMap[V]) put(e *edit, key string, value V) {
+func (m *hashMap[V]) put(e edit, key string, value V) {
 	m.root = m.root.insert(e, 0, hashEntry[V]{maphash.String(hashSeed, key), key, value})
 }
 
-func (m *hashMap[V]) delete(e *edit, key string) {
+func (m *hashMap[V]) delete(e edit, key string) {
 	if _, ok := m.get(key); ok {
 		m.root = m.root.remove(e, 0, maphash.String(hashSeed, key), key)
 	}
 }
 
 // all yields the entries in no particular order.
-func (m *hashMap[V]) all(yield func(string, V) bool) { m.root.walk(yield) }
+func (m *hashMap[V]) all(yield func(string, V) bool) {
+	m.root.walk(func(entry *hashEntry[V]) bool { return yield(entry.key, entry.value) })
+}
+
+// diff calls visit for every key whose value is different in next, with nil for a missing
+// value. It skips the nodes that both versions share, so its cost follows the changes.
+func (m *hashMap[V]) diff(next hashMap[V], equal func(a, b *V) bool, visit func(key string, old, now *V)) {
+	m.root.diff(next.root, 0, equal, visit)
+}
+
+func (n *hashNode[V]) diff(next *hashNode[V], shift uint, equal func(a, b *V) bool, visit func(key string, old, now *V)) {
+	if n == next {
+		return
+	}
+	if n != nil && next != nil && n.children != nil && next.children != nil {
+		for i, child := range n.children {
+			child.diff(next.children[i], shift+branchBits, equal, visit)
+		}
+		return
+	}
+	next.walk(func(now *hashEntry[V]) bool {
+		if old := n.lookup(shift, now.hash, now.key); old == nil || !equal(old, &now.value) {
+			visit(now.key, old, &now.value)
+		}
+		return true
+	})
+	n.walk(func(old *hashEntry[V]) bool {
+		if next.lookup(shift, old.hash, old.key) == nil {
+			visit(old.key, &old.value, nil)
+		}
+		return true
+	})
+}
+
+// lookup returns a key's value, or nil. shift is the number of hash bits that select n.
+func (n *hashNode[V]) lookup(shift uint, hash uint64, key string) *V {
+	for rest := hash >> shift; n != nil && n.children != nil; rest >>= branchBits {
+		n = n.children[rest&branchMask]
+	}
+	if i := n.find(hash, key); i >= 0 {
+		return &n.entries[i].value
+	}
+	return nil
+}
 
 func (n *hashNode[V]) find(hash uint64, key string) int {
 	if n != nil {
@@ -65,7 +104,7 @@ func (n *hashNode[V]) find(hash uint64, key string) int {
 	return -1
 }
 
-func (n *hashNode[V]) own(e *edit) *hashNode[V] {
+func (n *hashNode[V]) own(e edit) *hashNode[V] {
 	switch {
 	case n == nil:
 		return &hashNode[V]{owner: e}
@@ -77,9 +116,8 @@ func (n *hashNode[V]) own(e *edit) *hashNode[V] {
 	return &hashNode[V]{owner: e, entries: slices.Clone(n.entries)}
 }
 
-// insert and remove return the node that replaces n. shift is the number of hash bits
-// that select n.
-func (n *hashNode[V]) insert(e *edit, shift uint, entry hashEntry[V]) *hashNode[V] {
+// insert and remove return the node that replaces n.
+func (n *hashNode[V]) insert(e edit, shift uint, entry hashEntry[V]) *hashNode[V] {
 	n = n.own(e)
 	if n.children != nil {
 		child := &n.children[entry.hash>>shift&branchMask]
@@ -100,7 +138,7 @@ func (n *hashNode[V]) insert(e *edit, shift uint, entry hashEntry[V]) *hashNode[
 	return n
 }
 
-func (n *hashNode[V]) remove(e *edit, shift uint, hash uint64, key string) *hashNode[V] {
+func (n *hashNode[V]) remove(e edit, shift uint, hash uint64, key string) *hashNode[V] {
 	n = n.own(e)
 	if n.children == nil {
 		i := n.find(hash, key)
@@ -117,12 +155,17 @@ func (n *hashNode[V]) remove(e *edit, shift uint, hash uint64, key string) *hash
 	return n
 }
 
-func (n *hashNode[V]) walk(yield func(string, V) bool) bool {
+func (n *hashNode[V]) walk(yield func(*hashEntry[V]) bool) bool {
 	if n == nil {
 		return true
 	}
 	if n.children != nil {
 		return !slices.ContainsFunc(n.children[:], func(child *hashNode[V]) bool { return !child.walk(yield) })
 	}
-	return !slices.ContainsFunc(n.entries, func(entry hashEntry[V]) bool { return !yield(entry.key, entry.value) })
+	for i := range n.entries {
+		if !yield(&n.entries[i]) {
+			return false
+		}
+	}
+	return true
 }

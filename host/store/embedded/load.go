@@ -27,7 +27,7 @@ func loadWith(path string, c *checkpoint) (*file, *state, error) {
 	if err != nil {
 		return nil, nil, damaged(path, err)
 	}
-	l := &loader{edit: new(edit), state: newState(), last: make(map[string]uint64), first: make(map[string]uint64)}
+	l := &loader{edit: newEdit(), state: newState(), last: make(map[string]uint64), first: make(map[string]uint64)}
 	if c != nil {
 		l.skipLogs, l.digest, l.entries = true, c.Digest, c.Entries
 		for _, r := range c.Logs {
@@ -46,7 +46,7 @@ func loadWith(path string, c *checkpoint) (*file, *state, error) {
 }
 
 type loader struct {
-	edit    *edit
+	edit    edit
 	state   *state
 	head    head
 	first   map[string]uint64 // entry of each log

@@ -67,7 +67,7 @@ func openFile(dir string, o Options) (f *file, st *state, err error) {
 	f.space.measure()
 	// From here on revisions of a new block are given out, whatever was.
 	st.revision = f.head.reserved
-	if _, err := f.write(st, newDirty(), f.head.reserved+revisionBlock, f.head.clock); err != nil {
+	if _, err := f.write(st, newDirty(st.revision), f.head.reserved+revisionBlock, f.head.clock); err != nil {
 		if f.logCheck != nil {
 			_ = f.logCheck.pin.Rollback()
 		}

@@ -2,6 +2,7 @@ package embedded
 
 import (
 	"cmp"
+	"maps"
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -23,7 +24,7 @@ type index struct {
 	ordered tree[store.Entry, struct{}]
 }
 
-type memberKey struct{ index, member string }
+var emptyIndex = index{ordered: newTree[store.Entry, struct{}](store.CompareEntries)}
 
 type scoreKey struct {
 	index  string
@@ -42,10 +43,10 @@ type logHead struct{ last, stored, trimmed uint64 }
 
 func newState() *state {
 	return &state{
-		logs: tree[string, logHead]{compare: strings.Compare},
-		tail: tree[logKey, []byte]{compare: func(a, b logKey) int {
+		logs: newTree[string, logHead](strings.Compare),
+		tail: newTree[logKey, []byte](func(a, b logKey) int {
 			return cmp.Or(strings.Compare(a.log, b.log), cmp.Compare(a.seq, b.seq))
-		}},
+		}),
 	}
 }
 
@@ -53,20 +54,23 @@ func newState() *state {
 // what has changed.
 func (s *state) apply(txs []store.TxWrites, d *dirty) *state {
 	next := *s
-	e := new(edit)
+	e := newEdit()
 	for _, tx := range txs {
 		next.revision++
 		for _, w := range tx.Records {
+			if old, _ := next.records.get(w.Key); old.Version <= d.since {
+				d.changes++
+			}
 			if w.Delete {
 				next.records.delete(e, w.Key)
 			} else {
 				next.records.put(e, w.Key, store.Record{Value: w.Value, Version: next.revision})
 			}
-			d.records[w.Key] = struct{}{}
 		}
 		for _, w := range tx.Indexes {
-			next.index(e, w)
-			d.members[memberKey{w.Index, w.Member}] = struct{}{}
+			if next.index(e, w) {
+				d.changes++
+			}
 		}
 		for _, a := range tx.Appends {
 			head, _ := next.logs.get(a.Log)
@@ -91,13 +95,16 @@ func (s *state) apply(txs []store.TxWrites, d *dirty) *state {
 	return &next
 }
 
-func (s *state) index(e *edit, w store.IndexWrite) {
-	x, _ := s.indexes.get(w.Index)
+// index applies a write and reports whether it changed anything.
+func (s *state) index(e edit, w store.IndexWrite) bool {
+	x, ok := s.indexes.get(w.Index)
+	if !ok {
+		x = emptyIndex
+	}
 	old, had := x.scores.get(w.Member)
 	if w.Delete && !had || !w.Delete && had && old == w.Score {
-		return
+		return false
 	}
-	x.ordered.compare = store.CompareEntries
 	if had {
 		x.ordered.delete(e, store.Entry{Member: w.Member, Score: old})
 	}
@@ -107,16 +114,12 @@ func (s *state) index(e *edit, w store.IndexWrite) {
 		x.scores.put(e, w.Member, w.Score)
 		x.ordered.put(e, store.Entry{Member: w.Member, Score: w.Score}, struct{}{})
 	}
-	if x.ordered.root == nil {
+	if x.ordered.empty() {
 		s.indexes.delete(e, w.Index)
 	} else {
 		s.indexes.put(e, w.Index, x)
 	}
-}
-
-func (s *state) score(key memberKey) (uint64, bool) {
-	x, _ := s.indexes.get(key.index)
-	return x.scores.get(key.member)
+	return true
 }
 
 // stored returns the same content, knowing that the entries of these logs up to
@@ -126,7 +129,7 @@ func (s *state) stored(heads map[string]logHead) *state {
 		return s
 	}
 	next := *s
-	e := new(edit)
+	e := newEdit()
 	for log, at := range heads {
 		head, ok := next.logs.get(log)
 		if !ok {
@@ -144,13 +147,16 @@ func (s *state) stored(heads map[string]logHead) *state {
 // withoutTail returns the state without log entries in memory.
 func (s *state) withoutTail() *state {
 	next := *s
-	next.tail.root = nil
+	next.tail.clear()
 	return &next
 }
 
 func (s *state) scan(index string, from, to uint64, limit int) []store.Entry {
 	var found []store.Entry
 	x, _ := s.indexes.get(index)
+	if last, ok := x.ordered.last(); ok && from == 0 && last.Score <= to {
+		found = make([]store.Entry, 0, min(x.ordered.len(), limit))
+	}
 	x.ordered.ascend(store.Entry{Score: from}, func(entry store.Entry, _ struct{}) bool {
 		if entry.Score > to || len(found) == limit {
 			return false
@@ -174,29 +180,20 @@ func (s *state) unstored(log string, from uint64, limit int) []store.LogEntry {
 	return found
 }
 
-// dirty names what may differ between memory and disk. It may name too much,
-// never too little.
+// dirty summarizes the writes since the last flush began. The flush finds the changed
+// records and members by comparing states.
 type dirty struct {
-	records map[string]struct{}
-	members map[memberKey]struct{}
+	since   uint64 // revision of that flush
+	changes int    // to records and members; overwriting a changed record does not count
 	logs    map[string]struct{}
 }
 
-func newDirty() *dirty {
-	return &dirty{records: map[string]struct{}{}, members: map[memberKey]struct{}{}, logs: map[string]struct{}{}}
-}
+func newDirty(since uint64) *dirty { return &dirty{since: since, logs: map[string]struct{}{}} }
 
-func (d *dirty) len() int { return len(d.records) + len(d.members) + len(d.logs) }
+func (d *dirty) len() int { return d.changes + len(d.logs) }
 
 // add puts back what a flush could not write.
 func (d *dirty) add(o *dirty) {
-	for k := range o.records {
-		d.records[k] = struct{}{}
-	}
-	for k := range o.members {
-		d.members[k] = struct{}{}
-	}
-	for k := range o.logs {
-		d.logs[k] = struct{}{}
-	}
+	d.changes += o.changes
+	maps.Copy(d.logs, o.logs)
 }

@@ -1,128 +1,92 @@
 package embedded
 
-import "math/rand/v2"
+import (
+	"sync/atomic"
 
-// tree is an ordered map whose versions share what they have in common: a copy
-// of the struct is a snapshot that later changes do not touch. It is a treap,
-// which keeps itself balanced by random priorities and needs little code.
-//
-// Changes are made under an edit. Nodes that belong to the edit are changed in
-// place, all others are copied first, so that a batch copies each node of its
-// paths once.
+	"github.com/tidwall/btree"
+)
+
+// edit identifies one batch of changes. Nodes that belong to the edit are changed in
+// place and all others are copied first, so a batch copies each node once. It is a
+// number because the garbage collector would follow a pointer from every node.
+type edit uint64
+
+var lastEdit atomic.Uint64
+
+func newEdit() edit { return edit(lastEdit.Add(1)) }
+
+// treeDegree is small because changing one entry copies a node on each level.
+const treeDegree = 12
+
+// tree is an ordered copy-on-write map: a copy of the struct is a snapshot that later
+// edits do not change. Reads are concurrent, but edits must be serialized, even those
+// of different copies.
 type tree[K, V any] struct {
-	root    *node[K, V]
-	compare func(a, b K) int
+	less  func(a, b item[K, V]) bool
+	items *btree.BTreeG[item[K, V]] // nil if empty
+	owner edit
 }
 
-type node[K, V any] struct {
-	key         K
-	value       V
-	priority    uint64
-	owner       *edit
-	left, right *node[K, V]
+type item[K, V any] struct {
+	value V // first, so that an empty struct takes no space
+	key   K
 }
 
-// edit is the identity of one batch of changes. It has a size, so that no two
-// have the same address.
-type edit struct{ _ byte }
-
-func (n *node[K, V]) own(e *edit) *node[K, V] {
-	if n.owner == e {
-		return n
-	}
-	c := *n
-	c.owner = e
-	return &c
+func newTree[K, V any](compare func(a, b K) int) tree[K, V] {
+	return tree[K, V]{less: func(a, b item[K, V]) bool { return compare(a.key, b.key) < 0 }}
 }
+
+func (t *tree[K, V]) empty() bool { return t.items == nil }
+
+func (t *tree[K, V]) clear() { t.items = nil }
 
 func (t *tree[K, V]) get(key K) (value V, ok bool) {
-	for n := t.root; n != nil; {
-		switch c := t.compare(key, n.key); {
-		case c == 0:
-			return n.value, true
-		case c < 0:
-			n = n.left
-		default:
-			n = n.right
-		}
+	if t.empty() {
+		return value, false
 	}
-	return value, false
+	found, ok := t.items.Get(item[K, V]{key: key})
+	return found.value, ok
 }
 
-func (t *tree[K, V]) put(e *edit, key K, value V) { t.root = t.insert(e, t.root, key, value) }
-
-func (t *tree[K, V]) insert(e *edit, n *node[K, V], key K, value V) *node[K, V] {
-	if n == nil {
-		return &node[K, V]{key: key, value: value, priority: rand.Uint64(), owner: e}
+func (t *tree[K, V]) len() int {
+	if t.empty() {
+		return 0
 	}
-	n = n.own(e)
-	switch c := t.compare(key, n.key); {
-	case c == 0:
-		n.value = value
-	case c < 0:
-		n.left = t.insert(e, n.left, key, value)
-		if l := n.left; l.priority > n.priority { // l is owned: it is on the path
-			n.left, l.right = l.right, n
-			return l
-		}
-	default:
-		n.right = t.insert(e, n.right, key, value)
-		if r := n.right; r.priority > n.priority {
-			n.right, r.left = r.left, n
-			return r
-		}
-	}
-	return n
+	return t.items.Len()
 }
 
-func (t *tree[K, V]) delete(e *edit, key K) {
-	if _, ok := t.get(key); ok { // nothing is copied for a key that is not there
-		t.root = t.remove(e, t.root, key)
+func (t *tree[K, V]) last() (key K, ok bool) {
+	if t.empty() {
+		return key, false
+	}
+	found, ok := t.items.Max()
+	return found.key, ok
+}
+
+func (t *tree[K, V]) put(e edit, key K, value V) {
+	t.own(e)
+	t.items.Set(item[K, V]{value, key})
+}
+
+func (t *tree[K, V]) delete(e edit, key K) {
+	t.own(e)
+	if t.items.Delete(item[K, V]{key: key}); t.items.Len() == 0 {
+		t.clear()
 	}
 }
 
-func (t *tree[K, V]) remove(e *edit, n *node[K, V], key K) *node[K, V] {
-	switch c := t.compare(key, n.key); {
-	case c == 0:
-		return merge(e, n.left, n.right)
-	case c < 0:
-		n = n.own(e)
-		n.left = t.remove(e, n.left, key)
-	default:
-		n = n.own(e)
-		n.right = t.remove(e, n.right, key)
+func (t *tree[K, V]) own(e edit) {
+	if t.empty() {
+		t.items = btree.NewBTreeGOptions(t.less, btree.Options{Degree: treeDegree, NoLocks: true})
+	} else if t.owner != e {
+		t.items = t.items.Copy()
 	}
-	return n
+	t.owner = e
 }
 
-// merge joins two trees of which all keys of a are smaller than those of b.
-func merge[K, V any](e *edit, a, b *node[K, V]) *node[K, V] {
-	switch {
-	case a == nil:
-		return b
-	case b == nil:
-		return a
-	case a.priority > b.priority:
-		a = a.own(e)
-		a.right = merge(e, a.right, b)
-		return a
-	default:
-		b = b.own(e)
-		b.left = merge(e, a, b.left)
-		return b
+// ascend calls visit for all keys from key on, in order, until it returns false.
+func (t *tree[K, V]) ascend(key K, visit func(K, V) bool) {
+	if !t.empty() {
+		t.items.Ascend(item[K, V]{key: key}, func(it item[K, V]) bool { return visit(it.key, it.value) })
 	}
-}
-
-// ascend calls visit for all keys from key on, in order, until it returns
-// false.
-func (t *tree[K, V]) ascend(key K, visit func(K, V) bool) { t.walk(t.root, key, visit) }
-
-func (t *tree[K, V]) walk(n *node[K, V], key K, visit func(K, V) bool) bool {
-	if n == nil {
-		return true
-	}
-	if t.compare(n.key, key) < 0 {
-		return t.walk(n.right, key, visit)
-	}
-	return t.walk(n.left, key, visit) && visit(n.key, n.value) && t.walk(n.right, key, visit)
 }
