@@ -153,8 +153,12 @@ type Broker struct {
 	mu     sync.Mutex
 	alarms map[group]string // as of the last look
 
-	tallies     map[group]tallied // of Reducers' scopes
-	firstChecks map[group]int64   // when the newest first check of each scope is due, in ms
+	tallies map[group]tallied // of Reducers' scopes
+
+	// For the order of claims.
+	backlogs     map[group]backlog
+	planeTurns   map[string]uint64 // claimedTasks when a task of the plane was last claimed
+	claimedTasks uint64
 }
 
 // New returns a broker. Tasks appear, and verdicts are carried out, while Run runs.
@@ -169,7 +173,7 @@ func New(o Options) *Broker {
 		o.Window = limits.CheckWindow
 	}
 	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]syncState{}, alarms: map[group]string{}, tallies: map[group]tallied{},
-		firstChecks: map[group]int64{}}
+		backlogs: map[group]backlog{}, planeTurns: map[string]uint64{}}
 }
 
 // Rules are what the broker checks and judges by.

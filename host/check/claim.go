@@ -110,6 +110,7 @@ func (b *Broker) Claim(ctx context.Context, c Claim) (tasks []Task, next time.Du
 	if idle { // it counts as there all the same
 		return nil, longSleep, refusal.New(refusal.Unavailable, "nothing to check: no service policy has a probe and no pool configuration is published; retry later")
 	}
+	b.noteClaimed(tasks)
 	for _, t := range tasks {
 		b.metrics.overdue.Observe(t.Overdue.Seconds())
 	}

@@ -8,7 +8,6 @@ import (
 	"hash/maphash"
 	"maps"
 	"slices"
-	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
@@ -91,19 +90,19 @@ func (b *Broker) reconcile(ctx context.Context, g group, all bool) error {
 		delete(b.synced, g)
 		b.mu.Lock()
 		delete(b.tallies, g)
-		delete(b.firstChecks, g)
+		delete(b.backlogs, g)
 		b.mu.Unlock()
 	}
 	return nil
 }
 
 func (b *Broker) applyDiff(ctx context.Context, g group, d scopeDiff, all bool) error {
-	plane := b.o.Planes[g.plane]
+	plane, pending := b.o.Planes[g.plane], b.stagger(d.changed)
 	for first, last := true, false; !last; first = false {
-		changed := d.changed[:min(len(d.changed), reconcileBatch)]
+		changed := pending[:min(len(pending), reconcileBatch)]
 		removed := d.removed[:min(len(d.removed), reconcileBatch-len(changed))]
-		d.changed, d.removed = d.changed[len(changed):], d.removed[len(removed):]
-		last = len(d.changed)+len(d.removed) == 0
+		pending, d.removed = pending[len(changed):], d.removed[len(removed):]
+		last = len(pending)+len(d.removed) == 0
 		if err := b.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 			how, err := plane.Scope(tx, g.scope)
 			if err != nil {
@@ -131,7 +130,7 @@ func (b *Broker) applyDiff(ctx context.Context, g group, d scopeDiff, all bool) 
 	return nil
 }
 
-func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []Target, removed []string, all bool) error {
+func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []staggered, removed []string, all bool) error {
 	var keys []string
 	for _, t := range changed {
 		keys = append(keys, place{g.plane, g.scope, t.ID}.key())
@@ -143,7 +142,7 @@ func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []Target, 
 	if _, err := tx.GetMany(keys...); err != nil || scanErr != nil {
 		return cmp.Or(err, scanErr)
 	}
-	update := func(t Target) error {
+	update := func(t staggered) error {
 		old, err := loadCheck(tx, place{g.plane, g.scope, t.ID})
 		if err != nil {
 			return err
@@ -164,12 +163,12 @@ func (b *Broker) updateTasks(tx store.Tx, g group, how Scope, changed []Target, 
 // reconcileTarget creates, keeps or resets the task of a target: for another
 // registration altogether, and for another probe with what was found out so far,
 // until the new one says something else.
-func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t Target, old *statev1.Check, now int64, all bool) error {
-	p, asked := place{g.plane, g.scope, t.ID}, how.digest(t)
+func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t staggered, old *statev1.Check, now int64, all bool) error {
+	p, asked := place{g.plane, g.scope, t.ID}, how.digest(t.Target)
 	next := &statev1.Check{
 		Plane: g.plane, Scope: g.scope, Id: t.ID, Address: t.Address, RegisteredMs: t.RegisteredMs, Asked: asked,
 		ProxyId: t.Proxy, Level: how.Level, Routing: t.Routing, Url: t.URL, EveryMs: t.Every.Milliseconds(), Lane: t.Lane,
-		DueMs: now + int64(b.o.Random()*float64(min(time.Second, b.o.Rules.Suspect).Milliseconds())),
+		DueMs: now + t.delayMs,
 	}
 	switch {
 	case old == nil || old.Address != t.Address || old.RegisteredMs != t.RegisteredMs:
