@@ -142,10 +142,10 @@ func (v *inventory) apply(updates map[string]mirrored) {
 	if len(updates) == 0 {
 		return
 	}
-	added, replaced, affected := stock{}, map[*statev1.ProxyState]bool{}, map[string]bool{}
+	added, removed, affected := stock{}, stock{}, map[string]bool{}
 	for id, next := range updates {
 		if old := v.byID[id].state; old != nil {
-			replaced[old], affected[old.Upstream] = true, true
+			removed[old.Upstream], affected[old.Upstream] = append(removed[old.Upstream], old), true
 			delete(v.byID, id)
 			if next.state != nil && next.state.State != old.State && v.stateChanged != nil {
 				v.stateChanged(old, next.state)
@@ -158,15 +158,32 @@ func (v *inventory) apply(updates map[string]mirrored) {
 	}
 	v.upstreams = maps.Clone(v.upstreams)
 	for name := range affected {
-		kept := slices.DeleteFunc(slices.Clone(v.upstreams[name]), func(s *statev1.ProxyState) bool { return replaced[s] })
-		slices.SortFunc(added[name], byExpiry)
-		merged := make([]*statev1.ProxyState, 0, len(kept)+len(added[name]))
-		for _, s := range added[name] {
-			at, _ := slices.BinarySearchFunc(kept, s, byExpiry)
-			merged, kept = append(append(merged, kept[:at]...), s), kept[at:]
-		}
-		v.upstreams[name] = append(merged, kept...)
+		v.upstreams[name] = splice(v.upstreams[name], removed[name], added[name])
 	}
+}
+
+// splice returns a copy of a sorted list without the removed proxies and with the added
+// ones. It copies the runs between them without reading their proxies.
+func splice(list, removed, added []*statev1.ProxyState) []*statev1.ProxyState {
+	slices.SortFunc(removed, byExpiry)
+	slices.SortFunc(added, byExpiry)
+	merged := make([]*statev1.ProxyState, 0, len(list)-len(removed)+len(added))
+	copyUpTo := func(s *statev1.ProxyState) {
+		if len(list) > 0 && byExpiry(list[0], s) < 0 {
+			at, _ := slices.BinarySearchFunc(list, s, byExpiry)
+			merged, list = append(merged, list[:at]...), list[at:]
+		}
+	}
+	for len(removed)+len(added) > 0 {
+		if len(removed) == 0 || len(added) > 0 && byExpiry(added[0], removed[0]) <= 0 {
+			copyUpTo(added[0])
+			merged, added = append(merged, added[0]), added[1:]
+		} else {
+			copyUpTo(removed[0])
+			list, removed = list[1:], removed[1:]
+		}
+	}
+	return append(merged, list...)
 }
 
 func byExpiry(a, b *statev1.ProxyState) int {

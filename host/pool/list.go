@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -199,32 +200,51 @@ const listAtOnce = 500
 // a list leaves out ends by itself. A long list takes several transactions, and the
 // counts are of those that went well: after an error, or a crash, the same list again
 // does what is left. record, which may be nil, is called in each; first says in which.
+// If the upstream becomes full, its proxies are still refreshed before the error is returned.
 func (p *Pool) List(ctx context.Context, upstream string, listed []Listed, ttl time.Duration, record func(tx store.Tx, first bool, added uint32) error) (added, refreshed uint32, err error) {
 	first := true
-	for some := range slices.Chunk(listed, listAtOnce) {
-		var more, again uint32
+	var full error
+	for some := range slices.Chunk(sortedByID(upstream, listed), listAtOnce) {
+		var done listResult
 		if err := p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
-			if more, again, err = p.list(tx, upstream, some, ttl); err != nil || record == nil {
+			if done, err = p.list(tx, upstream, some, ttl); err != nil || record == nil {
 				return err
 			}
-			return record(tx, first, more)
+			return record(tx, first, done.added)
 		}); err != nil {
 			return added, refreshed, err
 		}
-		added, refreshed, first = added+more, refreshed+again, false
+		added, refreshed, first = added+done.added, refreshed+done.refreshed, false
+		full = cmp.Or(full, done.full)
 	}
-	return added, refreshed, nil
+	return added, refreshed, full
+}
+
+// sortedByID returns a copy of the list with IDs, in their order. A batch then covers one
+// key range, and rewrites only that range's pages of the embedded store.
+func sortedByID(upstream string, listed []Listed) []Listed {
+	sorted := slices.Clone(listed)
+	for i, l := range sorted {
+		sorted[i].ID = ProxyID(upstream, l)
+	}
+	slices.SortStableFunc(sorted, func(a, b Listed) int { return strings.Compare(a.ID, b.ID) })
+	return sorted
+}
+
+type listResult struct {
+	added, refreshed uint32
+	full             error // the new proxies did not fit and were skipped
 }
 
 // list is one transaction of List.
-func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Duration) (added, refreshed uint32, err error) {
+func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Duration) (done listResult, err error) {
 	have, err := p.inForce(tx)
 	if err != nil {
-		return 0, 0, err
+		return done, err
 	}
 	u, ok := have.config.Upstream(upstream)
 	if !ok {
-		return 0, 0, refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", upstream)
+		return done, refusal.New(refusal.NotFound, "upstream %s not found in the published configuration", upstream)
 	}
 	if ttl == 0 {
 		ttl = u.TTL
@@ -238,7 +258,7 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 	}
 	records, err := tx.GetMany(keys...)
 	if err != nil {
-		return 0, 0, err
+		return done, err
 	}
 	unknown := 0
 	for _, r := range records {
@@ -249,13 +269,11 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 	if unknown > 0 {
 		there, err := tx.Scan(proxiesIndex(upstream), 0, store.MaxScore, 0)
 		if err == nil {
-			err = tooMany(upstream, len(there)+unknown)
-		}
-		if err == nil {
+			done.full = tooMany(upstream, len(there)+unknown)
 			err = tx.IndexPut(upstreamsIndex, upstream, 0)
 		}
 		if err != nil {
-			return 0, 0, err
+			return done, err
 		}
 	}
 	var owing []*statev1.ProxyState
@@ -263,17 +281,20 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		id := keys[i][len(proxyPrefix):]
 		proxy, err := loadProxy(tx, id)
 		if err != nil {
-			return 0, 0, err
+			return done, err
 		}
 		if proxy == nil {
-			added++
+			if done.full != nil {
+				continue
+			}
+			done.added++
 			proxy = &statev1.ProxyState{
 				Id: id, Upstream: upstream, Protocol: l.Protocol, Host: l.Host, Port: uint32(l.Port), SecretRef: l.SecretRef,
 				ExpiresMs: expires.UnixMilli(), UsableMs: usable.UnixMilli(), State: ownership.New,
 			}
 			l.annotate(proxy, now, ttl, have.times.SafetyMargin)
 			if err := saveProxy(tx, nil, proxy); err != nil {
-				return 0, 0, err
+				return done, err
 			}
 			continue
 		}
@@ -283,24 +304,24 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		if proxy.State == ownership.Expired && !l.Expires.IsZero() && l.Expires.Sub(now) <= have.times.SafetyMargin {
 			continue
 		}
-		refreshed++
+		done.refreshed++
 		old := clone(proxy)
 		owes := ownership.Refresh(proxy, expires.UnixMilli(), usable.UnixMilli())
 		proxy.SecretRef = l.SecretRef
 		l.annotate(proxy, now, ttl, have.times.SafetyMargin)
 		if err := saveProxy(tx, old, proxy); err != nil {
-			return 0, 0, err
+			return done, err
 		}
 		switch {
 		case owes:
 			owing = append(owing, proxy)
 		case proxy.Owner != "":
 			if err := touch(tx, proxy.Owner); err != nil {
-				return 0, 0, err
+				return done, err
 			}
 		}
 	}
-	return added, refreshed, p.drainBack(tx, owing)
+	return done, p.drainBack(tx, owing)
 }
 
 // drainBack begins the drains of proxies that were listed again while the worker that
