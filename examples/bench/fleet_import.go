@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,13 +25,16 @@ func fleetImport(store string) ([]row, string, error) {
 		return nil, "", err
 	}
 	defer crowd.Close()
-	var small, large importFigures
-	if err := withSite(func(s *site) error { return small.measure(s, store, 1, crowd.Addresses()) }); err != nil {
-		return nil, "", err
+	// The small import is short and varies more, so it runs three times.
+	var runs [4]importFigures
+	for i, upstreams := range []int{1, 10, 1, 1} {
+		if err := withSite(func(s *site) error { return runs[i].measure(s, store, upstreams, crowd.Addresses()) }); err != nil {
+			return nil, "", err
+		}
 	}
-	if err := withSite(func(s *site) error { return large.measure(s, store, 10, crowd.Addresses()) }); err != nil {
-		return nil, "", err
-	}
+	large, smalls := runs[1], []importFigures{runs[0], runs[2], runs[3]}
+	slices.SortFunc(smalls, func(a, b importFigures) int { return cmp.Compare(a.cpu, b.cpu) })
+	small := smalls[1]
 	few := fmt.Sprintf("%d proxies", size)
 	rows := []row{
 		{work: "host CPU until all are available", ours: large.cpu, peer: small.cpu, unit: "s", what: few, limit: 15},
@@ -40,7 +45,7 @@ func fleetImport(store string) ([]row, string, error) {
 	if store == "redis" {
 		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "s", what: few})
 	}
-	return rows, fmt.Sprintf("%d proxies in ten upstreams of one routing, with one worker. The host checks each proxy itself; its plugins' CPU is not included.\n", 10*size), nil
+	return rows, fmt.Sprintf("%d proxies in ten upstreams of one routing, with one worker. The host checks each proxy itself; its plugins' CPU is not included. The baseline is the run with the median CPU time of three.\n", 10*size), nil
 }
 
 func (f *importFigures) measure(s *site, store string, upstreams int, addresses []string) error {
