@@ -39,6 +39,9 @@ func (p *Pool) Allocate(ctx context.Context) error {
 	p.shared.update(c, proxies)
 	p.starved.update(c, proxies)
 	upstreams := c.upstreams(proxies)
+	if err := p.releaseHeld(ctx, c, proxies); err != nil {
+		return err
+	}
 	assign, drain := ownership.Decide(c.workers, upstreams, decideMost)
 	for some := range slices.Chunk(assign, batch) {
 		if err := p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return p.assign(tx, some) }); err != nil {
@@ -81,7 +84,8 @@ type census struct {
 	config   *poolconfig.Config
 	names    []string // of upstreams
 	workers  []ownership.Worker
-	draining map[string]bool // by proxy
+	draining map[string]bool  // by proxy
+	holders  map[string]*crew // workers that hold expired proxies
 	wants    []*want
 }
 
@@ -95,7 +99,7 @@ func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
 	if err != nil || len(crews) == 0 {
 		return nil, err
 	}
-	c := &census{now: tx.Now().UnixMilli(), config: have.config, draining: map[string]bool{}}
+	c := &census{now: tx.Now().UnixMilli(), config: have.config, draining: map[string]bool{}, holders: map[string]*crew{}}
 	if c.names, err = upstreamNames(tx, have); err != nil {
 		return nil, err
 	}
@@ -110,6 +114,10 @@ func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
 	for i, crew := range crews {
 		w := p.capacity(have.times, crew, c.now)
 		w.Slots = max(w.Slots-len(held[i]), 0) // expired proxies still appear in its reports
+		if len(held[i]) > 0 {
+			c.holders[crew.id] = crew
+		}
+		w.Draining = len(crew.drains.Tickets)
 		c.workers = append(c.workers, w)
 		for _, t := range crew.drains.Tickets {
 			c.draining[t.ProxyId] = true
@@ -132,12 +140,21 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 	for i := range c.workers {
 		byID[c.workers[i].ID] = &c.workers[i]
 	}
+	routed := map[string]bool{}
+	for i := range c.config.Routings {
+		r := &c.config.Routings[i]
+		for _, ref := range r.Upstreams {
+			routed[ref.Name] = routed[ref.Name] || r.Enabled
+		}
+	}
 	for _, name := range c.names {
 		configured, ok := c.config.Upstream(name)
 		if !ok { // as if it were disabled
 			configured = &poolconfig.Upstream{Name: name}
 		}
-		upstreams = append(upstreams, c.supply(configured, proxies[name], byID))
+		u := c.supply(configured, proxies[name], byID)
+		u.Idle = !configured.Enabled || configured.Shared || !routed[name]
+		upstreams = append(upstreams, u)
 	}
 	takeFrom(upstreams, c.wants)
 	return upstreams
@@ -168,7 +185,7 @@ func (p *Pool) capacity(t ownership.Times, c *crew, now int64) ownership.Worker 
 // supply is what there is of one upstream, and takes what workers own of it off what
 // they may still take, and of wants what is free, is being drained or could be.
 func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, workers map[string]*ownership.Worker) ownership.Upstream {
-	out := ownership.Upstream{Name: u.Name, Keep: int(u.ExtractReserve), Owned: map[string][]string{}}
+	out := ownership.Upstream{Name: u.Name, Keep: int(u.ExtractReserve), Owned: map[string][]string{}, Unhealthy: map[string][]string{}}
 	for _, proxy := range proxies {
 		switch {
 		case ownership.Free(proxy):
@@ -181,6 +198,9 @@ func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, w
 		case u.Shared && (workers[proxy.Owner] == nil || !workers[proxy.Owner].Leaving): // not rebalanced
 		default:
 			out.Owned[proxy.Owner] = append(out.Owned[proxy.Owner], proxy.Id)
+			if proxy.State == ownership.Unhealthy {
+				out.Unhealthy[proxy.Owner] = append(out.Unhealthy[proxy.Owner], proxy.Id)
+			}
 		}
 		if w := workers[proxy.Owner]; w != nil {
 			w.Slots = max(w.Slots-1, 0)
@@ -189,7 +209,7 @@ func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, w
 	if u.Enabled && !u.Shared && len(c.wants) > 0 {
 		keepWanted(&out, u.Labels, proxies, c.draining, workers, c.wants)
 	}
-	if !u.Enabled { // nothing of it moves, but for workers that leave
+	if !u.Enabled { // it is drained only from workers that leave or are full
 		out.Keep = 0
 	}
 	return out

@@ -102,5 +102,22 @@ func loadShared(tx store.ReadTx, have *published, worker string, limit int) ([]*
 	for _, s := range proxies {
 		s.AssignmentEpoch++ // a former owner considers the last assignment revoked
 	}
-	return proxies[:min(len(proxies), limit)], err
+	return limitEvenly(proxies, limit), err
+}
+
+// limitEvenly keeps at most limit proxies, taking them from the upstreams in turn.
+func limitEvenly(proxies []*statev1.ProxyState, limit int) []*statev1.ProxyState {
+	if len(proxies) <= limit {
+		return proxies
+	}
+	var rounds [][]*statev1.ProxyState
+	counts := map[string]int{}
+	for _, s := range proxies {
+		round := counts[s.Upstream]
+		if counts[s.Upstream]++; round == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], s)
+	}
+	return slices.Concat(rounds...)[:limit]
 }

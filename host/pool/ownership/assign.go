@@ -11,6 +11,7 @@ type Worker struct {
 	Room     int  // what it can serve beside what it does, by its newest report; 0 = it gets nothing
 	Silent   bool // there is no such report: nothing is taken from it either, it would not hear of it
 	Slots    int  // how many more proxies it may own
+	Draining int  // proxies being drained from it, whose slots will be free
 	Leaving  bool // it gets nothing and all it owns is drained
 }
 
@@ -24,6 +25,9 @@ type Upstream struct {
 	Owned    map[string][]string // by worker, without those being drained
 	Draining int                 // proxies being drained
 	Lacks    []Lack              // what extractions wait for, which counts in Keep
+
+	Unhealthy map[string][]string // the part of Owned that cannot carry traffic
+	Idle      bool                // no routing uses it, so it gets only the slots that others leave
 }
 
 // Lack is how many of some owned proxies have to be drained.
@@ -48,17 +52,31 @@ const (
 // Decide shares free proxies out by free capacity, first between zones and then
 // between the workers of one, and says which owned ones have to be drained: all of a
 // worker that leaves; what extractions wait for; what an upstream lacks of the proxies it keeps for them;
-// and, where a worker has less than half of its share, what makes that up. Nothing
-// else moves. At most most of each. The same input has the same answer.
+// where a worker has less than half of its share, what makes that up; and what frees a
+// full worker's slots for an upstream that has too few of them. Nothing else moves.
+// At most most of each. The same input has the same answer.
 func Decide(workers []Worker, upstreams []Upstream, most int) (assign []Assignment, drain []Departure) {
 	workers = slices.Clone(workers)
 	slices.SortFunc(workers, func(a, b Worker) int { return cmp.Compare(a.ID, b.ID) })
+	var all []*sharing
 	for _, u := range slices.SortedFunc(slices.Values(upstreams), func(a, b Upstream) int { return cmp.Compare(a.Name, b.Name) }) {
-		s := newSharing(workers, u)
+		all = append(all, newSharing(workers, u))
+	}
+	setQuotas(workers, all)
+	for _, s := range all {
 		assign = append(assign, s.assign(most-len(assign))...)
 		drain = append(drain, s.drain(most-len(drain))...)
 	}
-	return assign, drain
+	losing := map[string]bool{} // these are considered in the next pass
+	for _, d := range drain {
+		losing[d.Worker] = true
+	}
+	for i := range workers {
+		if w := &workers[i]; !losing[w.ID] && !w.Leaving && !w.Silent && w.Room > 0 {
+			drain = append(drain, makeRoom(w, all)...)
+		}
+	}
+	return assign, drain[:min(len(drain), max(most, 0))]
 }
 
 // sharing is the sharing out of one upstream.
@@ -68,10 +86,13 @@ type sharing struct {
 	counts   map[string]int // owned and not being drained, by worker
 	zones    map[string]int // the same, by zone
 	zoneRoom map[string]int
+	quotas   map[string]int // by worker: how many of its slots the upstream may fill
+	ceilings map[string]int // the same, plus the slots that no upstream needs
+	reserved map[string]int // by worker: slots kept for starved upstreams; shared by all upstreams
 }
 
 func newSharing(workers []Worker, u Upstream) *sharing {
-	s := &sharing{Upstream: u, workers: workers, counts: map[string]int{}, zones: map[string]int{}, zoneRoom: map[string]int{}}
+	s := &sharing{Upstream: u, workers: workers, counts: map[string]int{}, zones: map[string]int{}, zoneRoom: map[string]int{}, quotas: map[string]int{}, ceilings: map[string]int{}}
 	if len(u.Lacks) > 0 { // they are taken out of their order
 		s.Owned = make(map[string][]string, len(u.Owned))
 		for id, owned := range u.Owned {
@@ -90,12 +111,15 @@ func newSharing(workers []Worker, u Upstream) *sharing {
 }
 
 func (s *sharing) assign(most int) (out []Assignment) {
+	shares := s.shares()
 	for _, id := range s.Free[:min(max(len(s.Free)-s.Keep, 0), max(most, 0))] {
-		to := s.next()
+		to := s.next(shares)
 		if to == nil {
 			break
 		}
-		to.Slots--
+		if to.Slots--; s.starved(to) {
+			s.reserved[to.ID]--
+		}
 		s.counts[to.ID]++
 		s.zones[to.Zone]++
 		out = append(out, Assignment{id, to.ID})
@@ -105,10 +129,10 @@ func (s *sharing) assign(most int) (out []Assignment) {
 }
 
 // next is the worker that has the least of its part; nil when none takes any.
-func (s *sharing) next() (best *Worker) {
+func (s *sharing) next(shares map[string]int) (best *Worker) {
 	for i := range s.workers {
 		w := &s.workers[i]
-		if w.takes() && (best == nil || s.less(w, best)) {
+		if w.takes() && s.fits(w) && (best == nil || s.less(w, best, shares)) {
 			best = w
 		}
 	}
@@ -116,8 +140,12 @@ func (s *sharing) next() (best *Worker) {
 }
 
 // less compares the workers' zones and then the workers by how much they have for what
-// room they have, as fractions that are multiplied out.
-func (s *sharing) less(a, b *Worker) bool {
+// room they have, as fractions that are multiplied out. A worker below its share always
+// comes first, so that a proxy drained for it does not return to its former owner.
+func (s *sharing) less(a, b *Worker, shares map[string]int) bool {
+	if below := s.counts[a.ID] < shares[a.ID]; below != (s.counts[b.ID] < shares[b.ID]) {
+		return below
+	}
 	if a.Zone != b.Zone {
 		za, zb := s.zones[a.Zone]*s.zoneRoom[b.Zone], s.zones[b.Zone]*s.zoneRoom[a.Zone]
 		if za != zb {
@@ -165,8 +193,8 @@ func (s *sharing) drain(most int) (out []Departure) {
 	lack := s.Keep - coming // what comes free beyond what is kept makes good for some
 	for i := range s.workers {
 		w := &s.workers[i]
-		if share, ok := shares[w.ID]; ok && w.takes() && 2*s.counts[w.ID] < share {
-			lack += share - s.counts[w.ID]
+		if share := shares[w.ID]; w.takes() && 2*s.counts[w.ID] < share {
+			lack += max(min(share-s.counts[w.ID], w.Slots, s.ceilings[w.ID]-s.healthy(w)), 0)
 		}
 	}
 	for ; lack > 0 && len(out) < most; lack-- {

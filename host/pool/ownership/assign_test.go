@@ -88,7 +88,7 @@ func TestDecide(t *testing.T) {
 // left to do; that comes soon, nothing is moved back and forth, and what is kept is
 // there in the end, if there is as much.
 func TestDecideComesToRest(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		var workers []ownership.Worker
 		for i := range 1 + rng.IntN(6) {
