@@ -81,13 +81,15 @@ const (
 	RuntimeCounters    = 4_096  // proxies that a worker owns, and counters of one report
 	OutcomesPerBatch   = 512    // or as many as counters, if that is less
 	OutcomeBatches     = 16     // of one call
-	ProxiesPerUpstream = 10_000 // those that expired included, until they are forgotten
+	ProxiesPerUpstream = 10_000 // without expired ones
 	ExtractedAtOnce    = 100
 	IdempotencyKeyLen  = 128
 	PoolConfigLen      = 1 << 20
 	ProxyListLen       = 1 << 20
 	ProxyPage          = 1_000
 	SecretRefLen       = 256
+
+	StoredProxiesPerUpstream = 3 * ProxiesPerUpstream // with expired ones, until they are deleted
 
 	Tokens    = 10_000 // that have not expired
 	TokenUses = 10_000 // of one

@@ -113,7 +113,7 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 	for i, e := range entries {
 		listed[i] = Listed{Protocol: e.Protocol, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef, Expires: e.Expires, Labels: new(e.Labels())}
 	}
-	resp := &controlplanev1.ImportProxiesResponse{}
+	resp := &controlplanev1.ImportProxiesResponse{RejectedTotal: uint32(len(rejected))}
 	for _, r := range rejected {
 		if len(resp.Rejected) == limits.ListLen {
 			break
@@ -136,7 +136,11 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 		}})
 	})
 	if n := resp.Added + resp.Refreshed; err != nil && n > 0 {
-		err = halfDone(err, fmt.Sprintf("imported %d of %d proxies; import the same list again to add the rest", n, len(listed)))
+		text := fmt.Sprintf("imported %d of %d proxies", n, len(listed))
+		if !refusal.Is(err, refusal.Exhausted) {
+			text += "; import the same list again to add the rest"
+		}
+		err = halfDone(err, text)
 	}
 	return resp, err
 }
@@ -150,35 +154,6 @@ func halfDone(err error, text string) error {
 	next := *r
 	next.Text += "; " + text
 	return &next
-}
-
-// room refuses a list with which an upstream would have too many proxies.
-func (p *Pool) room(ctx context.Context, upstream string, listed []Listed) error {
-	return p.o.Store.View(ctx, func(tx store.ReadTx) error {
-		there, err := tx.Scan(proxiesIndex(upstream), 0, store.MaxScore, 0)
-		if err != nil {
-			return err
-		}
-		known := make(map[string]bool, len(there))
-		for _, e := range there {
-			known[e.Member] = true
-		}
-		n := len(there)
-		for _, l := range listed {
-			if !known[ProxyID(upstream, l)] {
-				n++
-			}
-		}
-		return tooMany(upstream, n)
-	})
-}
-
-// tooMany refuses that an upstream would have n proxies.
-func tooMany(upstream string, n int) error {
-	if n <= limits.ProxiesPerUpstream {
-		return nil
-	}
-	return refusal.New(refusal.Exhausted, "upstream %s would have %d proxies (maximum %d); expired proxies are removed automatically", upstream, n, limits.ProxiesPerUpstream)
 }
 
 // duration reads an optional duration between the bounds of the configuration; 0 when
@@ -252,24 +227,25 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 	now := tx.Now()
 	expires := now.Add(ttl)
 	usable := expires.Add(-have.times.SafetyMargin)
-	keys := make([]string, len(listed))
+	ids, keys := make([]string, len(listed)), make([]string, len(listed))
 	for i, l := range listed {
-		keys[i] = proxyKey(ProxyID(upstream, l))
+		ids[i] = ProxyID(upstream, l)
+		keys[i] = proxyKey(ids[i])
 	}
-	records, err := tx.GetMany(keys...)
-	if err != nil {
+	if _, err := tx.GetMany(keys...); err != nil {
 		return done, err
 	}
-	unknown := 0
-	for _, r := range records {
-		if !r.Exists() {
-			unknown++
+	proxies, grows := map[string]*statev1.ProxyState{}, false
+	for _, id := range ids {
+		if proxies[id], err = loadProxy(tx, id); err != nil {
+			return done, err
 		}
+		grows = grows || proxies[id].GetExpiresMs() <= now.UnixMilli()
 	}
-	if unknown > 0 {
-		there, err := tx.Scan(proxiesIndex(upstream), 0, store.MaxScore, 0)
+	if grows {
+		stored, err := tx.Scan(proxiesIndex(upstream), 0, store.MaxScore, 0)
 		if err == nil {
-			done.full = tooMany(upstream, len(there)+unknown)
+			done.full = checkLimits(upstream, stored, ids, now.UnixMilli())
 			err = tx.IndexPut(upstreamsIndex, upstream, 0)
 		}
 		if err != nil {
@@ -278,21 +254,18 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 	}
 	var owing []*statev1.ProxyState
 	for i, l := range listed {
-		id := keys[i][len(proxyPrefix):]
-		proxy, err := loadProxy(tx, id)
-		if err != nil {
-			return done, err
+		id, proxy := ids[i], proxies[ids[i]]
+		if done.full != nil && proxy.GetExpiresMs() <= now.UnixMilli() {
+			continue
 		}
 		if proxy == nil {
-			if done.full != nil {
-				continue
-			}
 			done.added++
 			proxy = &statev1.ProxyState{
 				Id: id, Upstream: upstream, Protocol: l.Protocol, Host: l.Host, Port: uint32(l.Port), SecretRef: l.SecretRef,
 				ExpiresMs: expires.UnixMilli(), UsableMs: usable.UnixMilli(), State: ownership.New,
 			}
 			l.annotate(proxy, now, ttl, have.times.SafetyMargin)
+			proxies[id] = proxy // the list may repeat it
 			if err := saveProxy(tx, nil, proxy); err != nil {
 				return done, err
 			}

@@ -61,6 +61,7 @@ type Supplier struct {
 	config *poolconfig.Config // that is followed; nil before there is one
 	held   map[string]held    // by reference
 	wrong  map[string]string  // problem by reference, and by upstream
+	full   map[string]string  // by upstream: the last error, if its list did not fit
 	listed map[string]time.Time
 	failed map[string]bool // upstreams whose list the pool has not taken
 
@@ -83,7 +84,7 @@ func New(p Pool, o Options) *Supplier {
 		o.Logger = hclog.NewNullLogger()
 	}
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
-	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
+	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, full: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
 	s.synced, s.rejected = map[string][]string{}, map[string][]string{}
 	o.Sources.Secrets = o.Resolver
 	o.Sources.Report = func(st source.Status) {
@@ -197,6 +198,7 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 		return h.upstream != "" && !upstreams[h.upstream] || h.upstream == "" && !refs[ref]
 	})
 	maps.DeleteFunc(s.wrong, func(name string, _ string) bool { return !upstreams[name] && !refs[name] })
+	maps.DeleteFunc(s.full, func(name string, _ string) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.listed, func(name string, _ time.Time) bool { return !upstreams[name] })
 	for _, m := range []map[string][]string{s.synced, s.rejected} {
 		maps.DeleteFunc(m, func(name string, _ []string) bool { return !upstreams[name] })
@@ -315,7 +317,10 @@ func (s *Supplier) take(ctx context.Context, upstream string) {
 		return
 	}
 	s.mu.Lock()
-	delete(s.wrong, upstream)
+	full := s.full[upstream]
+	if s.wrong[upstream] != full { // that one stays visible during the retry
+		delete(s.wrong, upstream)
+	}
 	s.mu.Unlock()
 	s.logRejected(upstream, list)
 	ids, err := s.proxyIDs(ctx, u, list.Entries)
@@ -334,8 +339,10 @@ func (s *Supplier) take(ctx context.Context, upstream string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if refusal.Is(err, refusal.Exhausted) {
-		s.wrong[upstream] = err.Error()
+	if delete(s.full, upstream); refusal.Is(err, refusal.Exhausted) {
+		s.wrong[upstream], s.full[upstream] = err.Error(), err.Error()
+	} else if s.wrong[upstream] == full {
+		delete(s.wrong, upstream)
 	}
 	s.failed[upstream] = !done
 	if done {

@@ -3927,7 +3927,8 @@ type ImportProxiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Added         uint32                 `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
 	Refreshed     uint32                 `protobuf:"varint,2,opt,name=refreshed,proto3" json:"refreshed,omitempty"`
-	Rejected      []string               `protobuf:"bytes,3,rep,name=rejected,proto3" json:"rejected,omitempty"` // "line N: reason", credentials masked
+	Rejected      []string               `protobuf:"bytes,3,rep,name=rejected,proto3" json:"rejected,omitempty"`                                 // "line N: reason", credentials masked; at most 1,000
+	RejectedTotal uint32                 `protobuf:"varint,4,opt,name=rejected_total,json=rejectedTotal,proto3" json:"rejected_total,omitempty"` // including lines that are not listed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3981,6 +3982,13 @@ func (x *ImportProxiesResponse) GetRejected() []string {
 		return x.Rejected
 	}
 	return nil
+}
+
+func (x *ImportProxiesResponse) GetRejectedTotal() uint32 {
+	if x != nil {
+		return x.RejectedTotal
+	}
+	return 0
 }
 
 type ListProxiesRequest struct {
@@ -5393,11 +5401,12 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14ImportProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x12\n" +
 	"\x04list\x18\x02 \x01(\tR\x04list\x12+\n" +
-	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"g\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"\x8e\x01\n" +
 	"\x15ImportProxiesResponse\x12\x14\n" +
 	"\x05added\x18\x01 \x01(\rR\x05added\x12\x1c\n" +
 	"\trefreshed\x18\x02 \x01(\rR\trefreshed\x12\x1a\n" +
-	"\brejected\x18\x03 \x03(\tR\brejected\"\x98\x01\n" +
+	"\brejected\x18\x03 \x03(\tR\brejected\x12%\n" +
+	"\x0erejected_total\x18\x04 \x01(\rR\rrejectedTotal\"\x98\x01\n" +
 	"\x12ListProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1b\n" +

@@ -886,7 +886,8 @@ type PoolAdminClient interface {
 	// Audit: none.
 	GetConfig(ctx context.Context, in *GetConfigRequest, opts ...grpc.CallOption) (*GetConfigResponse, error)
 	// Enables or disables an upstream. A disabled upstream receives no traffic from any
-	// routing. Its proxies remain in place, but are not newly assigned or extracted.
+	// routing. Its proxies are not newly assigned or extracted. They keep their workers
+	// unless a full worker needs the slots for another upstream.
 	// Setting the same value again is a no-op and is not audited.
 	//
 	// Errors:
@@ -924,8 +925,8 @@ type PoolAdminClient interface {
 	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
 	//     or names a secretRef; ttl is outside 1 s to 24 h.
 	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies. Expired proxies are
-	//     eventually removed.
+	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
+	//     expired ones that are not yet deleted.
 	//   - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable, in transactions of up to 500 proxies.
@@ -935,6 +936,7 @@ type PoolAdminClient interface {
 	ImportProxies(ctx context.Context, in *ImportProxiesRequest, opts ...grpc.CallOption) (*ImportProxiesResponse, error)
 	// Returns one page of proxies, ordered by upstream and then by expiry. A short or
 	// empty page is not necessarily the last; continue until next_page_token is empty.
+	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
@@ -1168,7 +1170,8 @@ type PoolAdminServer interface {
 	// Audit: none.
 	GetConfig(context.Context, *GetConfigRequest) (*GetConfigResponse, error)
 	// Enables or disables an upstream. A disabled upstream receives no traffic from any
-	// routing. Its proxies remain in place, but are not newly assigned or extracted.
+	// routing. Its proxies are not newly assigned or extracted. They keep their workers
+	// unless a full worker needs the slots for another upstream.
 	// Setting the same value again is a no-op and is not audited.
 	//
 	// Errors:
@@ -1206,8 +1209,8 @@ type PoolAdminServer interface {
 	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
 	//     or names a secretRef; ttl is outside 1 s to 24 h.
 	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies. Expired proxies are
-	//     eventually removed.
+	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
+	//     expired ones that are not yet deleted.
 	//   - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable, in transactions of up to 500 proxies.
@@ -1217,6 +1220,7 @@ type PoolAdminServer interface {
 	ImportProxies(context.Context, *ImportProxiesRequest) (*ImportProxiesResponse, error)
 	// Returns one page of proxies, ordered by upstream and then by expiry. A short or
 	// empty page is not necessarily the last; continue until next_page_token is empty.
+	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size

@@ -75,22 +75,33 @@ func (a *app) poolProxiesCommand() *cobra.Command {
 	return cmd
 }
 
-// proxies reads pages until there are limit proxies, or no more.
+// proxies reads pages until there are limit proxies, or no more. A source refresh moves
+// proxies to later pages, so repeats are dropped, and their number is limited.
 func (c *connection) proxies(request *controlplanev1.ListProxiesRequest, limit int) (*controlplanev1.ListProxiesResponse, error) {
 	all := &controlplanev1.ListProxiesResponse{}
+	seen, repeats := map[string]bool{}, 0
 	for {
 		request.PageSize = uint32(min(proxyPage, limit-len(all.Proxies)))
 		page, err := call(c, "proxies", c.pool.ListProxies, request)
 		if err != nil {
 			return nil, err
 		}
-		all.Proxies = append(all.Proxies, page.GetProxies()...)
+		for _, p := range page.GetProxies() {
+			if id := p.GetProxy().GetProxyId(); seen[id] {
+				repeats++
+			} else {
+				seen[id], all.Proxies = true, append(all.Proxies, p)
+			}
+		}
 		all.NextPageToken = page.GetNextPageToken()
 		if all.NextPageToken == "" || len(all.Proxies) >= limit {
 			return all, nil
 		}
 		if all.NextPageToken == request.PageToken {
 			return nil, failed("INTERNAL", "proxies: the host keeps returning the same page")
+		}
+		if repeats > 10*maxLimit {
+			return nil, failed("UNAVAILABLE", "proxies: sources are refreshed faster than they can be listed; filter with --upstream or --state")
 		}
 		request.PageToken = all.NextPageToken
 	}
@@ -176,8 +187,8 @@ func (a *app) poolImportCommand() *cobra.Command {
 		Long: `Import the proxies in the file LIST into an upstream; "-" reads stdin. Proxies that already
 exist have their expiry extended. Each line is [scheme://]host:port; credentials come from
 the upstream's secretRef. Invalid lines are reported by line number and skipped. The
-exit code is 1 if no line was imported. For a list with credentials, use a file source or
-"dona pool serve".`,
+exit code is 1 if no line was imported. A line with credentials rejects the whole list;
+use a file source or "dona pool serve" for it.`,
 		Args: positional("UPSTREAM", "LIST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			raw, err := a.readInput(args[1])
@@ -203,7 +214,7 @@ exit code is 1 if no line was imported. For a list with credentials, use a file 
 				if err := a.answer(reply, func() []string { return render.Import(reply) }); err != nil {
 					return err
 				}
-				if n := len(reply.GetRejected()); n > 0 && reply.GetAdded()+reply.GetRefreshed() == 0 {
+				if n := render.RejectedLines(reply); n > 0 && reply.GetAdded()+reply.GetRefreshed() == 0 {
 					kind := "INVALID_ARGUMENT"
 					if a.json {
 						kind = kindTold

@@ -132,7 +132,7 @@ var egressLimits = []limit{
 	{"upstreams per routing", fmt.Sprintf("%d, weights 1 to %d, priorities 0 to %d", poolconfig.MaxRefs, poolconfig.MaxWeight, poolconfig.MaxPriority)},
 	{"plugin configuration", fmt.Sprintf("%d KiB", limits.PluginConfigLen>>10)},
 	{"proxy list size", fmt.Sprintf("%d MiB", limits.ProxyListLen>>20)},
-	{"proxies per upstream", fmt.Sprintf("%d, including expired proxies not yet deleted", limits.ProxiesPerUpstream)},
+	{"proxies per upstream", fmt.Sprintf("%d; %d including expired proxies not yet deleted", limits.ProxiesPerUpstream, limits.StoredProxiesPerUpstream)},
 	{"proxy list TTL", fmt.Sprintf("%s to %s", short(poolconfig.Least), short(poolconfig.Most))},
 	{"rejected lines reported per import", fmt.Sprintf("the first %d", limits.ListLen)},
 	{"proxies per page", fmt.Sprintf("1 to %d; 0 is 100", limits.ProxyPage)},
