@@ -22,19 +22,27 @@ type door struct {
 
 var errShut = errors.New("the gateway is no longer accepting clients")
 
-// newDoor finds out whether the address can be had. With port 0, which nobody can know
-// before, it is listened on from now on.
+// newDoor verifies that the address is available. Port 0 listens immediately, because no
+// client can know the port in advance.
 func newDoor(address string) (*door, error) {
-	l, err := listen(address)
+	resolved, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
+		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: err}
+	}
+	if resolved.Port == 0 {
+		l, err := listen(address)
+		if err != nil {
+			return nil, err
+		}
+		return &door{address: l.Addr(), listener: l}, nil
+	}
+	if err := socket.CheckBind(resolved); err != nil {
 		return nil, err
 	}
-	d := &door{address: l.Addr(), listener: l}
-	if _, port, err := net.SplitHostPort(address); err == nil && port != "0" {
-		d.listener = nil
-		return d, l.Close()
+	if resolved.IP == nil {
+		resolved.IP = net.IPv6unspecified // the target policy needs an IP address
 	}
-	return d, nil
+	return &door{address: resolved}, nil
 }
 
 // open listens.
