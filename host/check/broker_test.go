@@ -611,7 +611,7 @@ func TestWhoGetsWhat(t *testing.T) {
 // reading is a store that counts what transactions read.
 type reading struct {
 	store.Store
-	entries, records int
+	entries, records, scans int
 }
 
 func (s *reading) Update(ctx context.Context, d store.Durability, fn func(store.Tx) error) error {
@@ -626,6 +626,7 @@ type readingTx struct {
 func (t *readingTx) Scan(index string, from, to uint64, limit int) ([]store.Entry, error) {
 	entries, err := t.Tx.Scan(index, from, to, limit)
 	t.of.entries += len(entries)
+	t.of.scans++
 	return entries, err
 }
 

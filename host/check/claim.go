@@ -79,6 +79,7 @@ type Claim struct {
 
 const (
 	claimScan     = 1_024                  // tasks of one scope that a claim looks at in vain
+	claimGrowth   = 7                      // size of the next page, per skipped task
 	claimTogether = 32                     // scopes that are read in one round trip
 	leaseWay      = 5 * time.Second        // for the way of a task and of its report
 	shortSleep    = 10 * time.Millisecond  // tasks that are due at about the same time are one claim
@@ -199,11 +200,14 @@ func (c *claiming) scope(member string) error {
 		}
 	}()
 	for passed := 0; passed < claimScan; {
-		want := min(o.free, c.Most-len(c.tasks)-c.fetching, c.under(o))
+		want := c.wanted(o)
 		if want <= 0 {
 			return nil
 		}
-		entries, err := firstTasks(c.tx, o.group, passed+want)
+		// On Redis each page costs round trips that block other writes, so pages grow
+		// quickly once tasks are being skipped.
+		page := max(want, min(claimGrowth*passed, claimScan-passed))
+		entries, err := firstTasks(c.tx, o.group, passed+page)
 		if err != nil {
 			return err
 		}
@@ -215,10 +219,13 @@ func (c *claiming) scope(member string) error {
 			keys = c.appendTaskKeys(keys, place{o.group.plane, o.scope, e.Member})
 		}
 		if _, err := c.tx.GetMany(keys...); err != nil {
-			c.fetching += len(entries)
+			c.fetching += min(len(entries), want)
 			return err
 		}
 		if err := each(entries, func(e store.Entry) error {
+			if c.wanted(o) <= 0 {
+				return nil
+			}
 			task, stays, err := c.lease(o, e.Member)
 			if err != nil {
 				return err
@@ -234,11 +241,16 @@ func (c *claiming) scope(member string) error {
 		}); err != nil {
 			return err
 		}
-		if len(entries) < want {
+		if len(entries) < page {
 			return nil
 		}
 	}
 	return nil
+}
+
+// wanted returns how many more tasks of a scope the claim may take.
+func (c *claiming) wanted(o *offer) int {
+	return min(o.free, c.Most-len(c.tasks)-c.fetching, c.under(o))
 }
 
 // offer is what the checker may take of a scope; nil when that is nothing.
