@@ -221,15 +221,16 @@ func planFor(r *poolconfig.Routing, plan *donav1.Plan, refs []*controlplanev1.Up
 	return plan
 }
 
-// shares are the upstreams' parts of a routing; none where they are all alike.
+// shares returns the upstreams' parts of a routing's traffic. It returns nil if they all
+// have the default weight, which pools their proxies.
 func shares(refs []*controlplanev1.UpstreamRef) map[string]uint32 {
-	alike := true
+	pooled := true
 	out := map[string]uint32{}
 	for _, ref := range refs {
 		out[ref.Name] = ref.Weight
-		alike = alike && ref.Weight == refs[0].Weight
+		pooled = pooled && ref.Weight == 1
 	}
-	if alike {
+	if pooled || len(refs) == 1 {
 		return nil
 	}
 	return out
