@@ -33,6 +33,8 @@ const (
 	reloadEvery = 10 * time.Second       // password files
 	lookEvery   = 250 * time.Millisecond // at the view's age, once the session has ended for good
 	adminGrace  = time.Second            // for the last scrape
+	assignWait  = 5 * time.Second        // for a first proxy, before accepting clients anyway
+	releaseWait = 5 * time.Second        // for the hosts to take proxies back, beyond the drain limit
 )
 
 // gateway is the wiring: a worker's session and the data path that goes by its view.
@@ -49,13 +51,14 @@ type gateway struct {
 	admin   net.Listener // may be nil
 	start   sync.Once
 	started chan struct{} // closed with the first valid snapshot
+	changed chan struct{} // signals a new snapshot
 	// listening is set once clients can come, and leaving when no more are to.
 	listening, leaving atomic.Bool
 }
 
 // newGateway is ready to run. After an error nothing is left open.
 func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) {
-	g := &gateway{settings: s, log: log, started: make(chan struct{})}
+	g := &gateway{settings: s, log: log, started: make(chan struct{}), changed: make(chan struct{}, 1)}
 	defer func() {
 		if err != nil {
 			g.closeListeners()
@@ -95,7 +98,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	config := worker.Config{
 		Target: s.ControlPlane, ClusterID: s.ClusterID, WorkerID: s.WorkerID, InstanceID: s.InstanceID, Zone: s.Zone, Build: startup.Version(),
 		MaxConnections: uint32(s.Limits.Connections), Own: own, Log: log,
-		OnView:  func(_, _ *worker.View) { g.server.Changed() },
+		OnView:  g.viewChanged,
 		OnState: g.stateChanged,
 	}
 	if s.TLS != nil {
@@ -168,6 +171,14 @@ func (g *gateway) closeListeners() {
 	}
 }
 
+func (g *gateway) viewChanged(_, _ *worker.View) {
+	g.server.Changed()
+	select {
+	case g.changed <- struct{}{}:
+	default:
+	}
+}
+
 // stateChanged lets clients in once there is something to go by, and ends what the view
 // does not vouch for any more. Readiness follows by itself, and so does that nothing is
 // led anywhere.
@@ -237,11 +248,15 @@ func (g *gateway) leave() {
 	g.leaving.Store(true)
 	g.door.close() // before the control plane hears of it, and gives its proxies to others
 	g.socks.close()
-	g.worker.Drain()
 	g.log.Info("draining", "limit", g.settings.DrainLimit)
-	g.server.Drain(g.settings.DrainLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), g.settings.DrainLimit+releaseWait)
+	defer cancel()
+	g.server.Drain(g.settings.DrainLimit, g.worker.Drain)
 	if g.access != nil {
 		g.access.Close()
+	}
+	if err := g.worker.Leave(ctx); err != nil && g.worker.View() != nil {
+		g.log.Warn("cannot release proxies; they stay assigned until this worker restarts or is declared dead", "error", err)
 	}
 	g.log.Info("drained", "in_use", g.worker.InUse())
 }

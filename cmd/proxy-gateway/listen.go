@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 )
@@ -87,11 +88,31 @@ func listen(address string) (net.Listener, error) {
 	return socket.Listener(l), nil
 }
 
-// serve takes clients from the first valid snapshot on.
-func (g *gateway) serve(ctx context.Context) error {
+// awaitProxies waits for a snapshot that can forward requests, and reports false if ctx ends
+// first. A restarted gateway's first snapshot is empty until its peers have given up proxies.
+// After assignWait, a 503 with the reason is more useful than a refused connection.
+func (g *gateway) awaitProxies(ctx context.Context) bool {
 	select {
 	case <-g.started:
 	case <-ctx.Done():
+		return false
+	}
+	timeout := time.After(assignWait)
+	for !g.worker.View().CanForward() {
+		select {
+		case <-g.changed:
+		case <-timeout:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// serve accepts clients until the listeners are closed.
+func (g *gateway) serve(ctx context.Context) error {
+	if !g.awaitProxies(ctx) {
 		return nil
 	}
 	l, err := g.door.open()

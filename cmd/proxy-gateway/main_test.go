@@ -73,6 +73,8 @@ type plane struct {
 	registered *controlplanev1.RegisterWorkerRequest
 	last       *controlplanev1.ReportRuntimeRequest
 	outcomes   []*controlplanev1.Outcome
+
+	releaseAfter int // draining reports until the worker owns nothing
 }
 
 // stop ends the control plane before the test does. Who connects to it then is not answered.
@@ -172,7 +174,15 @@ func (p *plane) ReportRuntime(_ context.Context, r *controlplanev1.ReportRuntime
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last, p.draining = r, p.draining || r.GetDraining()
-	return &controlplanev1.ReportRuntimeResponse{AcceptedSequence: r.GetReportSequence()}, nil
+	response := &controlplanev1.ReportRuntimeResponse{AcceptedSequence: r.GetReportSequence()}
+	if r.GetDraining() { // a real host revokes a draining worker's proxies
+		for _, proxy := range p.content.GetProxies() {
+			response.RevokeProxyIds = append(response.RevokeProxyIds, proxy.GetProxyId())
+		}
+		p.releaseAfter--
+		response.OwnsProxies = p.releaseAfter > 0
+	}
+	return response, nil
 }
 
 func (p *plane) ReportOutcomes(stream grpc.ClientStreamingServer[controlplanev1.OutcomeBatch, controlplanev1.ReportOutcomesResponse]) error {

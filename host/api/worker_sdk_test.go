@@ -75,3 +75,31 @@ func TestWorkerSDK(t *testing.T) {
 	})
 	eventually(t, "the outcome to be sent", func() bool { return one.Stats().Reported > 0 })
 }
+
+// A worker that exits right after Leave must own nothing, or its proxies would be
+// unavailable until it is declared dead.
+func TestWorkerSDKLeave(t *testing.T) {
+	f := newFleet(t)
+	ids := f.available(6)
+	w, err := worker.New(worker.Config{Target: f.address, ClusterID: "c1", WorkerID: "one", InstanceID: "one-1"})
+	fatal(t, err)
+	running, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- w.Run(running) }()
+	defer func() {
+		cancel()
+		fatal(t, <-done)
+	}()
+	eventually(t, "all proxies to be owned", func() bool { return w.View() != nil && w.View().Proxies() == len(ids) })
+	fatal(t, w.Leave(ctx(t)))
+	listed, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{})
+	fatal(t, err)
+	if len(listed.Proxies) != len(ids) {
+		t.Fatalf("got %d proxies, want %d", len(listed.Proxies), len(ids))
+	}
+	for _, s := range listed.Proxies {
+		if s.OwnerWorkerId != "" {
+			t.Errorf("%s is still owned by %s", s.Proxy.ProxyId, s.OwnerWorkerId)
+		}
+	}
+}

@@ -246,7 +246,8 @@ func (p *Pool) takeReport(tx store.Tx, d store.Durability, actor, worker string,
 	if replay {
 		resp.AcceptedSequence, resp.ReleasedProxyIds = next.Sequence, c.runtime.ReleasedProxyIds
 		resp.RevokeProxyIds = revoked(c)
-		return false, nil
+		resp.OwnsProxies, err = mustStay(tx, c)
+		return false, err
 	}
 	news = c.runtime.SessionId != next.SessionId || c.runtime.Draining != next.Draining
 	next.AcceptedMs, next.ReleasedProxyIds = tx.Now().UnixMilli(), nil
@@ -258,7 +259,17 @@ func (p *Pool) takeReport(tx store.Tx, d store.Durability, actor, worker string,
 		return false, err
 	}
 	resp.AcceptedSequence, resp.ReleasedProxyIds, resp.RevokeProxyIds = next.Sequence, next.ReleasedProxyIds, revoked(c)
-	return news || len(next.ReleasedProxyIds) > 0, nil
+	resp.OwnsProxies, err = mustStay(tx, c)
+	return news || len(next.ReleasedProxyIds) > 0, err
+}
+
+// mustStay reports whether a draining worker has proxies left to release.
+func mustStay(tx store.ReadTx, c *crew) (bool, error) {
+	if !c.runtime.Draining {
+		return false, nil
+	}
+	owned, err := tx.Scan(ownedIndex(c.id), 0, 0, 1)
+	return len(owned) > 0, err
 }
 
 // revoked are the proxies that a worker should not pick any more, although the view

@@ -131,6 +131,10 @@ func (r *reporter) send(ctx context.Context) error {
 		r.fresh, r.conflicts, r.avoid = false, 0, hosts.None
 		r.retry.Applied()
 		r.w.revoke(answer.GetRevokeProxyIds())
+		r.w.reported.Store(r.w.now())
+		if request.Draining && !answer.GetOwnsProxies() {
+			r.w.released.Store(true)
+		}
 		return nil
 	case code == codes.Aborted, code == codes.AlreadyExists:
 		if r.conflicts++; r.conflicts >= maxConflicts {

@@ -46,6 +46,8 @@ type Worker struct {
 	maxStale atomic.Int64 // nanoseconds, as the last registration had it
 	margin   atomic.Int64 // between Stale and Ended
 	draining atomic.Bool
+	reported atomic.Int64  // when a host last accepted a report
+	released atomic.Bool   // a host has confirmed that this draining worker owns nothing
 	aged     chan struct{} // a View was swapped in: its times are new
 	idle     chan struct{} // a report is worth sending now
 	outcomes outcomes

@@ -2346,8 +2346,11 @@ type ReportRuntimeResponse struct {
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	RevokeProxyIds   []string               `protobuf:"bytes,2,rep,name=revoke_proxy_ids,json=revokeProxyIds,proto3" json:"revoke_proxy_ids,omitempty"` // a hint to speed up draining
 	ReleasedProxyIds []string               `protobuf:"bytes,3,rep,name=released_proxy_ids,json=releasedProxyIds,proto3" json:"released_proxy_ids,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Set only for a draining worker that still owns proxies. If it exits now, they stay
+	// unavailable until the host declares it dead.
+	OwnsProxies   bool `protobuf:"varint,4,opt,name=owns_proxies,json=ownsProxies,proto3" json:"owns_proxies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportRuntimeResponse) Reset() {
@@ -2399,6 +2402,13 @@ func (x *ReportRuntimeResponse) GetReleasedProxyIds() []string {
 		return x.ReleasedProxyIds
 	}
 	return nil
+}
+
+func (x *ReportRuntimeResponse) GetOwnsProxies() bool {
+	if x != nil {
+		return x.OwnsProxies
+	}
+	return false
 }
 
 type OutcomeBatch struct {
@@ -5242,11 +5252,12 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x1a\n" +
 	"\breserved\x18\x03 \x01(\rR\breserved\x12\x1a\n" +
-	"\bdraining\x18\x04 \x01(\bR\bdraining\"\x9c\x01\n" +
+	"\bdraining\x18\x04 \x01(\bR\bdraining\"\xbf\x01\n" +
 	"\x15ReportRuntimeResponse\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12(\n" +
 	"\x10revoke_proxy_ids\x18\x02 \x03(\tR\x0erevokeProxyIds\x12,\n" +
-	"\x12released_proxy_ids\x18\x03 \x03(\tR\x10releasedProxyIds\"\x9c\x01\n" +
+	"\x12released_proxy_ids\x18\x03 \x03(\tR\x10releasedProxyIds\x12!\n" +
+	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\"\x9c\x01\n" +
 	"\fOutcomeBatch\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +

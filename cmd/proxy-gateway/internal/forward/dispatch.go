@@ -27,6 +27,7 @@ func (s *Server) serveClients(c *client) {
 }
 
 func (c *client) run() {
+	defer c.s.picking.Done()
 	defer func() {
 		if !c.handed.Load() {
 			c.end()

@@ -149,6 +149,7 @@ type Server struct {
 	clients map[*client]struct{}
 	closed  bool
 	work    sync.WaitGroup
+	picking sync.WaitGroup  // clients that may still need a proxy: all but tunnels
 	end     context.Context // of everything
 	kill    context.CancelFunc
 }
@@ -207,6 +208,7 @@ func (s *Server) accept(l net.Listener, socks bool) error {
 		}
 		s.clients[c] = struct{}{}
 		s.work.Add(1)
+		s.picking.Add(1)
 		s.mu.Unlock()
 		s.Stats.Connections.Add(1)
 		s.dispatch(c)
@@ -274,7 +276,10 @@ func (s *Server) queue(routing string) *wait.Queue {
 // away over its first quarter, between two requests or with their next answer, and
 // tunnels that are there after half of it are cut off over the second half, so that not
 // all clients come back at the same moment elsewhere. Requests have all of it.
-func (s *Server) Drain(limit time.Duration) {
+//
+// It calls release once idle proxies can be given up: when only tunnels remain, or after half
+// the limit. Any earlier, requests on keep-alive connections would find no proxy.
+func (s *Server) Drain(limit time.Duration, release func()) {
 	s.mu.Lock()
 	s.closed = true
 	all := make([]*client, 0, len(s.clients))
@@ -290,9 +295,13 @@ func (s *Server) Drain(limit time.Duration) {
 		at(0, limit/4, c.sendAway)
 		at(limit/2, limit, c.closeTunnel)
 	}
+	release = sync.OnceFunc(release)
+	timers = append(timers, time.AfterFunc(limit/2, release))
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		s.picking.Wait()
+		release()
 		s.work.Wait()
 	}()
 	select {
@@ -303,6 +312,7 @@ func (s *Server) Drain(limit time.Duration) {
 		t.Stop()
 	}
 	s.Close()
+	<-done
 }
 
 // Close ends everything at once and waits for it. Listeners are their owner's to

@@ -261,7 +261,7 @@ func TestDrain(t *testing.T) {
 	begin := time.Now()
 	_ = g.listener.Close()
 	go func() {
-		g.Drain(limit)
+		g.Drain(limit, func() {})
 		done <- time.Since(begin)
 	}()
 	if got, err := io.ReadAll(idle); err != nil || len(got) > 0 {
