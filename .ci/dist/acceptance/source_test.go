@@ -31,6 +31,7 @@ func TestGoInstall(t *testing.T) {
 		mount -t overlay overlay -o "lowerdir=$2,upperdir=upper,workdir=work" "$2"
 		shift 2; exec "$@"`, "sh", dir, cache}
 	overlaid.run(t, "env", "GOBIN="+dir+"/bin", "GOPROXY=file://"+cache+"/cache/download", "GONOPROXY="+repository, "GOSUMDB=off",
+		"GODEBUG=goindex=0", // the build cache would keep the tag's file list from an earlier run
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+dir+"/git.insteadOf", "GIT_CONFIG_VALUE_0=https://"+repository,
 		goTool, "install", repository+"/cmd/...@"+tag)
 
