@@ -165,6 +165,7 @@ func TestSentinelUserAndIPv6(t *testing.T) {
 	}
 	must(t, l.Close())
 	onBothServers(t, func(t *testing.T, product string) {
+		redistest.Require(t, product+"-server", product+"-sentinel")
 		master := startSafe(t, product, "bind", "127.0.0.1 ::1")
 		startReplica(t, product, master)
 		removed, err := loopback.Free()

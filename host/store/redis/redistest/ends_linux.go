@@ -1,6 +1,13 @@
 package redistest
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
-// endsWithUs has a server end when the test's process does, however that ends.
-func endsWithUs() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// processAttributes gives a server its own process group, and kills it when the test process exits.
+func processAttributes() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+}
+
+func killGroup(p *os.Process) { _ = syscall.Kill(-p.Pid, syscall.SIGKILL) }

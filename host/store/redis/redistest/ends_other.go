@@ -2,8 +2,14 @@
 
 package redistest
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
-// endsWithUs: where the kernel offers nothing of the kind, a killed test leaves its
-// servers behind.
-func endsWithUs() *syscall.SysProcAttr { return nil }
+// processAttributes leaves a server in the test's process group, so that an interrupt
+// reaches it. A test that is killed leaves its servers running.
+func processAttributes() *syscall.SysProcAttr { return nil }
+
+// killGroup kills only the server. Its children exit when they finish their work.
+func killGroup(p *os.Process) { _ = p.Kill() }

@@ -6,6 +6,7 @@ package redistest
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -38,7 +39,7 @@ type Server struct {
 	program  string
 	settings []string
 	cmd      *exec.Cmd
-	ended    chan struct{} // closed when the process has ended
+	ended    chan struct{} // closed when the process and its children have exited
 }
 
 // Start starts a server with these settings, given as name and value in turn. It
@@ -54,12 +55,21 @@ func StartProgram(t testing.TB, program string, settings ...string) *Server {
 	return start(t, program, nil, settings...)
 }
 
+// Require skips the test unless all programs are on PATH. A test that uses several
+// calls it before it starts the first.
+func Require(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skip("missing tool: " + program)
+		}
+	}
+}
+
 // start starts a process, in a network if there is one.
 func start(t testing.TB, program string, n *Network, settings ...string) *Server {
 	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
-		t.Skip("missing tool: " + program)
-	}
+	Require(t, program)
 	s := &Server{t: t, Dir: t.TempDir(), program: program, settings: settings}
 	t.Cleanup(s.Kill)
 	// A server that is started again has to find its port free.
@@ -110,7 +120,9 @@ func (s *Server) run() bool {
 		}
 	}
 	cmd := exec.Command(s.program, conf)
-	cmd.SysProcAttr = endsWithUs()
+	cmd.SysProcAttr = processAttributes()
+	// Redis forks to save its data. The children inherit this pipe, so Wait waits for them too.
+	cmd.Stdout = io.Discard
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -181,10 +193,14 @@ func (s *Server) Set(name, value string) {
 	s.settings = append(s.settings[:len(s.settings):len(s.settings)], name, value)
 }
 
-// Kill ends the process at once, as a crash does.
+// Kill kills the server and its children, as a crash does, and waits for them to exit.
 func (s *Server) Kill() {
 	if s.cmd != nil {
-		_ = s.cmd.Process.Kill()
+		select {
+		case <-s.ended: // its process ID may have been reused
+		default:
+			killGroup(s.cmd.Process)
+		}
 		<-s.ended
 		s.cmd = nil
 	}
@@ -235,6 +251,7 @@ func StartGroup(t testing.TB, replicas int, downAfter time.Duration, settings ..
 
 func startGroup(t testing.TB, replicas int, downAfter time.Duration, n *Network, settings []string) *Group {
 	t.Helper()
+	Require(t, "redis-server", "redis-sentinel")
 	g := &Group{Name: "dona"}
 	master := start(t, "redis-server", n, settings...)
 	g.Servers = append(g.Servers, master)
