@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -39,7 +40,9 @@ func in(all *statev1.Authorities, state statev1.Authority_State) *statev1.Author
 
 // view is what this host knows of the authorities. Immutable.
 type view struct {
+	record   *statev1.Authorities
 	version  uint64 // of the record
+	conflict string // the store's active CA, if it belongs to another cluster
 	signer   *CA    // nil: this host has not the active one's key
 	activeID string
 	bundle   []*x509.Certificate // all that SVIDs are verified with
@@ -57,7 +60,7 @@ func (i *Issuer) found(ctx context.Context) error {
 	if g := i.o.Given; g != nil {
 		mine[g.KeyID] = g
 	}
-	have, version, err := i.read(ctx)
+	have, version, err := i.readOrRestore(ctx, i.cachedAuthorities(mine))
 	if err != nil {
 		return err
 	}
@@ -81,7 +84,7 @@ func (i *Issuer) found(ctx context.Context) error {
 		i.o.Logger.Warn("this host does not issue identities", "error", err)
 		v.signer = nil
 	}
-	i.now.Store(v)
+	i.publish(v)
 	return nil
 }
 
@@ -99,7 +102,7 @@ func RequireCA(ctx context.Context, st store.Store) error {
 
 // judge refuses a host whose authorities are others than the store's.
 func (i *Issuer) judge(have *statev1.Authorities, v *view) error {
-	if g := i.o.Given; g != nil && !slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == g.KeyID }) {
+	if g := i.o.Given; g != nil && !hasCA(have, g.KeyID) {
 		return fmt.Errorf("%w: identity.ca_cert contains CA %s, but this store's hosts use %s; configure the same CA on all hosts", store.ErrRefused, g.KeyID, v.activeID)
 	}
 	if v.signer == nil {
@@ -157,7 +160,7 @@ func (i *Issuer) begin(ctx context.Context, mine map[string]*CA) (*statev1.Autho
 func (i *Issuer) replace(ctx context.Context, have *statev1.Authorities, mine map[string]*CA) (*statev1.Authorities, uint64, error) {
 	ca := i.o.Given
 	switch {
-	case ca != nil && slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == ca.KeyID }):
+	case ca != nil && hasCA(have, ca.KeyID):
 		return nil, 0, fmt.Errorf("%w: identity.ca_cert contains CA %s, which this store's hosts already use; specify another CA, or unset it to generate one", store.ErrRefused, ca.KeyID)
 	case ca == nil:
 		var err error
@@ -175,12 +178,15 @@ func (i *Issuer) replace(ctx context.Context, have *statev1.Authorities, mine ma
 			return err
 		}
 		now := tx.Now().UnixMilli()
-		next := &statev1.Authorities{All: []*statev1.Authority{ca.record(active, tx.Now())}}
+		next := &statev1.Authorities{All: []*statev1.Authority{ca.record(active, tx.Now())}, Removed: have.Removed, Revision: have.Revision}
 		for _, a := range have.GetAll() {
 			if a.GetState() == active {
 				a.State, a.SinceMs = old, now
 				next.All = append(next.All, a)
-			} else if err := tx.Delete(lastLeafKey(a.GetKeyId())); err != nil {
+				continue
+			}
+			removeCA(next, a.GetKeyId())
+			if err := tx.Delete(lastLeafKey(a.GetKeyId())); err != nil {
 				return err
 			}
 		}
@@ -195,7 +201,14 @@ func (i *Issuer) replace(ctx context.Context, have *statev1.Authorities, mine ma
 	return i.read(ctx)
 }
 
+// save writes the next revision of the record.
 func (i *Issuer) save(tx store.Tx, actor, step, keyID string, all *statev1.Authorities) error {
+	all.Revision++
+	all.Removed = slices.DeleteFunc(all.Removed, func(id string) bool { return hasCA(all, id) })
+	return i.write(tx, actor, step, keyID, all)
+}
+
+func (i *Issuer) write(tx store.Tx, actor, step, keyID string, all *statev1.Authorities) error {
 	if err := store.Save(tx, authoritiesKey, all); err != nil {
 		return err
 	}
@@ -215,7 +228,7 @@ func (i *Issuer) read(ctx context.Context) (*statev1.Authorities, uint64, error)
 }
 
 func (i *Issuer) viewOf(have *statev1.Authorities, version uint64, mine map[string]*CA) (*view, error) {
-	v := &view{version: version, mine: mine}
+	v := &view{record: have, version: version, mine: mine}
 	for _, a := range have.GetAll() {
 		cert, err := trustAnchor(i.o.TrustDomain, a)
 		if err != nil {
@@ -249,15 +262,22 @@ func (i *Issuer) lookForKeys() {
 	i.now.Store(&v)
 }
 
-// refresh takes over what the store says now. An authority that was retired or dropped
-// has its file removed.
+// refresh loads the CA record. It deletes a key only if the record lists its CA as
+// retired or dropped, never because the CA is missing.
 func (i *Issuer) refresh(ctx context.Context) error {
 	i.refreshing.Lock()
 	defer i.refreshing.Unlock()
-	have, version, err := i.read(ctx)
 	before := i.now.Load()
+	have, version, err := i.readOrRestore(ctx, before.record)
 	if err != nil || version == before.version {
 		return err
+	}
+	if !related(before.record, have) {
+		v := *before
+		v.version, v.conflict = version, in(have, active).GetKeyId()
+		i.now.Store(&v)
+		i.o.Logger.Error("the store contains the CA of another cluster; keeping the previous CAs", "stored", v.conflict)
+		return nil
 	}
 	mine := maps.Clone(before.mine)
 	v, err := i.viewOf(have, version, mine)
@@ -265,7 +285,7 @@ func (i *Issuer) refresh(ctx context.Context) error {
 		return err
 	}
 	for _, id := range before.keyIDs {
-		if slices.ContainsFunc(have.GetAll(), func(a *statev1.Authority) bool { return a.GetKeyId() == id }) {
+		if hasCA(have, id) || !slices.Contains(have.GetRemoved(), id) {
 			continue
 		}
 		delete(mine, id)
@@ -276,7 +296,7 @@ func (i *Issuer) refresh(ctx context.Context) error {
 	if v.signer == nil {
 		i.o.Logger.Warn("cannot issue identities: the active CA's key is missing; copy it from another host and restart", "file", i.keys.file(v.activeID))
 	}
-	i.now.Store(v)
+	i.publish(v)
 	i.o.Logger.Info("CAs changed", "active", v.activeID, "in_bundle", len(v.bundle))
 	return nil
 }
@@ -285,14 +305,33 @@ func (i *Issuer) refresh(ctx context.Context) error {
 func (i *Issuer) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
-	following.Go(func() { i.o.Revocations.follow(ctx, i.o.Store) })
-	for range i.o.Store.Watch(ctx, authoritiesKey) {
+	following.Go(func() { i.follow(ctx, revocationsKey, "the revocation list", i.refreshRevocations) })
+	i.follow(ctx, authoritiesKey, "the CAs", func(ctx context.Context) error {
 		i.complete()
-		if err := i.refresh(ctx); err != nil && ctx.Err() == nil {
-			i.o.Logger.Warn("cannot read the CAs", "error", err)
+		return i.refresh(ctx)
+	})
+	return nil
+}
+
+// pollInterval limits the delay when a change notification is lost or a refresh fails.
+const pollInterval = 2 * time.Second
+
+// follow calls refresh whenever key may have changed, until ctx ends.
+func (i *Issuer) follow(ctx context.Context, key, name string, refresh func(context.Context) error) {
+	changes := i.o.Store.Watch(ctx, key)
+	poll := time.NewTicker(pollInterval)
+	defer poll.Stop()
+	for open, failing := true, false; open; {
+		err := refresh(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			i.o.Logger.Warn("cannot read "+name+"; keeping the previous copy", "error", err)
+		}
+		failing = err != nil
+		select {
+		case _, open = <-changes:
+		case <-poll.C:
 		}
 	}
-	return nil
 }
 
 // complete looks for keys when some are not here.

@@ -97,7 +97,7 @@ func Open(ctx context.Context, o Options) (*Issuer, error) {
 	if err := i.found(ctx); err != nil {
 		return nil, err // nothing is registered: Open may be called again
 	}
-	if err := o.Revocations.refresh(ctx, o.Store); err != nil {
+	if err := i.refreshRevocations(ctx); err != nil {
 		return nil, err
 	}
 	if o.Registerer != nil {
@@ -121,6 +121,9 @@ const soonEnds = 30 * 24 * time.Hour
 // month.
 func (i *Issuer) Alarms() []string {
 	v := i.now.Load()
+	if v.conflict != "" {
+		return []string{fmt.Sprintf("cannot issue identities: the store contains CA %s of another cluster; use this cluster's store, or stop the host that created that CA, erase the store and adopt it", v.conflict)}
+	}
 	if v.signer == nil {
 		return []string{fmt.Sprintf("cannot issue identities: the key of CA %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
 	}
@@ -292,7 +295,7 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*
 	ctx = store.WithPriority(ctx, store.Critical)
 	for try := 0; ; try++ {
 		v, now := i.now.Load(), i.o.Wall()
-		if v.signer == nil {
+		if v.signer == nil || v.conflict != "" {
 			return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host does not have the CA key; try another host, and see this host's log"}
 		}
 		options := leafOptions{notBefore: earliestNotBefore(i.o.Revocations.lookup(req.id.String()))}
@@ -317,7 +320,7 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*
 			return i.commit(tx, req, v.signer, leaf)
 		})
 		if errors.Is(err, errOvertaken) && try < 3 {
-			if err := errors.Join(i.refresh(ctx), i.o.Revocations.refresh(ctx, i.o.Store)); err != nil {
+			if err := errors.Join(i.refresh(ctx), i.refreshRevocations(ctx)); err != nil {
 				return nil, fmt.Errorf("reload the CAs and revocations: %w", err)
 			}
 			continue
@@ -353,7 +356,7 @@ func (i *Issuer) confirm(tx store.Tx, req issuance, signer *CA, notBefore time.T
 		return err
 	case !req.own && revokesCertificate(r, req.current): // a host has the CA key anyway
 		return refusal.New(refusal.Denied, "the certificate of %s is revoked", id)
-	case in(&have, active).GetKeyId() != signer.KeyID, earliestNotBefore(r).After(notBefore):
+	case in(&have, active).GetKeyId() != signer.KeyID, earliestNotBefore(r).After(notBefore), revocationSupersedes(i.o.Revocations.lookup(id), r):
 		return errOvertaken
 	}
 	return nil

@@ -27,9 +27,6 @@ const (
 	revokedIndex   = "revoked"
 	revokedPrefix  = "identity/revoked/"
 	revocationsKey = "identity/revocations" // rewritten by every change to the list
-
-	// revocationPoll limits the delay when a change notification is lost.
-	revocationPoll = 2 * time.Second
 )
 
 // digest shortens a SPIFFE ID, which can exceed the store's key length.
@@ -90,16 +87,18 @@ func (r *Revocations) lookup(spiffeID string) *statev1.Revocation {
 	return nil
 }
 
-// refresh reloads the list if it has changed. On error the previous list stays in force.
-func (r *Revocations) refresh(ctx context.Context, st store.Store) error {
-	notify, err := r.reload(ctx, st)
+// refreshRevocations reloads the list if it has changed. On error the previous list
+// stays in force.
+func (i *Issuer) refreshRevocations(ctx context.Context) error {
+	notify, lost, err := i.o.Revocations.reload(ctx, i.o.Store)
 	for _, f := range notify {
 		f()
 	}
-	return err
+	return errors.Join(err, i.restoreRevocations(ctx, lost))
 }
 
-func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func(), err error) {
+// reload keeps and returns the entries that the store has lost. No operation deletes one.
+func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func(), lost []*statev1.Revocation, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var head store.Record
@@ -113,13 +112,18 @@ func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func
 		return err
 	})
 	if err != nil || all == nil {
-		return nil, err
+		return nil, nil, err
 	}
-	r.loaded, r.version = true, head.Version
+	for member, known := range *r.byDigest.Load() {
+		if revocationSupersedes(known, all[member]) {
+			all[member], lost = known, append(lost, known)
+		}
+	}
+	r.loaded, r.version = len(lost) == 0, head.Version // reload until they are restored
 	if before := r.byDigest.Swap(&all); len(*before)+len(all) > 0 {
 		r.saveCache(all)
 	}
-	return slices.Clone(r.listeners), nil
+	return slices.Clone(r.listeners), lost, nil
 }
 
 func (r *Revocations) saveCache(all map[string]*statev1.Revocation) {
@@ -129,24 +133,6 @@ func (r *Revocations) saveCache(all map[string]*statev1.Revocation) {
 	}
 	if err != nil {
 		r.log.Warn("cannot cache the revocation list", "file", r.cacheFile, "error", err)
-	}
-}
-
-// follow picks up other hosts' changes until ctx ends.
-func (r *Revocations) follow(ctx context.Context, st store.Store) {
-	changes := st.Watch(ctx, revocationsKey)
-	poll := time.NewTicker(revocationPoll)
-	defer poll.Stop()
-	for open, failing := true, false; open; {
-		err := r.refresh(ctx, st)
-		if err != nil && !failing && ctx.Err() == nil {
-			r.log.Warn("cannot read the revocation list; keeping the previous one", "error", err)
-		}
-		failing = err != nil
-		select {
-		case _, open = <-changes:
-		case <-poll.C:
-		}
 	}
 }
 

@@ -83,7 +83,7 @@ func (i *Issuer) changeRevocation(ctx context.Context, name string, change func(
 	if err != nil {
 		return nil, err
 	}
-	return info, i.o.Revocations.refresh(ctx, i.o.Store)
+	return info, i.refreshRevocations(ctx)
 }
 
 func (i *Issuer) saveRevocation(tx store.Tx, r *statev1.Revocation, entry audit.Entry) error {

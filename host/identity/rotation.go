@@ -145,7 +145,7 @@ func (i *Issuer) Drop(ctx context.Context, actor string) (Authorities, error) {
 		if gone == nil {
 			return refusal.New(refusal.Precondition, "no CA is prepared: nothing to drop")
 		}
-		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
+		removeCA(have, gone.GetKeyId())
 		return i.save(tx, actor, "drop", gone.GetKeyId(), have)
 	})
 }
@@ -178,7 +178,7 @@ func (i *Issuer) retire(ctx context.Context, actor string, force bool) (Authorit
 		if until := time.UnixMilli(last.GetExpiresMs()); tx.Now().Before(until) {
 			return refusal.New(refusal.Precondition, "CA %s signed SVIDs that are valid until %s; retire it after that", gone.GetKeyId(), until.UTC().Format(time.RFC3339))
 		}
-		have.All = slices.DeleteFunc(have.All, func(a *statev1.Authority) bool { return a == gone })
+		removeCA(have, gone.GetKeyId())
 		if err := tx.Delete(lastLeafKey(gone.GetKeyId())); err != nil {
 			return err
 		}

@@ -74,10 +74,13 @@ func (Authority_State) EnumDescriptor() ([]byte, []int) {
 }
 
 // identity/ca: the authorities of the trust domain. Their keys are in the hosts' data
-// directories; a host that has not the active one's key issues nothing.
+// directories; a host that has not the active one's key issues nothing. Each host
+// keeps a copy in the file authorities.cache.
 type Authorities struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	All           []*Authority           `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"` // at most one of each state
+	All           []*Authority           `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`            // at most one of each state
+	Removed       []string               `protobuf:"bytes,2,rep,name=removed,proto3" json:"removed,omitempty"`    // key IDs of the last 64 retired or dropped CAs; hosts delete only these keys
+	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"` // incremented by every change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,6 +120,20 @@ func (x *Authorities) GetAll() []*Authority {
 		return x.All
 	}
 	return nil
+}
+
+func (x *Authorities) GetRemoved() []string {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *Authorities) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 type Authority struct {
@@ -530,9 +547,11 @@ var File_state_v1_identity_proto protoreflect.FileDescriptor
 
 const file_state_v1_identity_proto_rawDesc = "" +
 	"\n" +
-	"\x17state/v1/identity.proto\x12\bstate.v1\"4\n" +
+	"\x17state/v1/identity.proto\x12\bstate.v1\"j\n" +
 	"\vAuthorities\x12%\n" +
-	"\x03all\x18\x01 \x03(\v2\x13.state.v1.AuthorityR\x03all\"\xfb\x01\n" +
+	"\x03all\x18\x01 \x03(\v2\x13.state.v1.AuthorityR\x03all\x12\x18\n" +
+	"\aremoved\x18\x02 \x03(\tR\aremoved\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\xfb\x01\n" +
 	"\tAuthority\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12/\n" +
