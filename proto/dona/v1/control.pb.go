@@ -300,6 +300,58 @@ func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 1}
 }
 
+type LastResortEndpoint_Cause int32
+
+const (
+	LastResortEndpoint_CAUSE_UNSPECIFIED LastResortEndpoint_Cause = 0
+	LastResortEndpoint_CAUSE_UNHEALTHY   LastResortEndpoint_Cause = 1 // it fails a health check
+	LastResortEndpoint_CAUSE_TERMINATING LastResortEndpoint_Cause = 2 // it is shutting down but still serves
+	LastResortEndpoint_CAUSE_SILENT      LastResortEndpoint_Cause = 3 // its lease ended without a deregistration; stop at the first refused connection
+)
+
+// Enum value maps for LastResortEndpoint_Cause.
+var (
+	LastResortEndpoint_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_UNHEALTHY",
+		2: "CAUSE_TERMINATING",
+		3: "CAUSE_SILENT",
+	}
+	LastResortEndpoint_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"CAUSE_UNHEALTHY":   1,
+		"CAUSE_TERMINATING": 2,
+		"CAUSE_SILENT":      3,
+	}
+)
+
+func (x LastResortEndpoint_Cause) Enum() *LastResortEndpoint_Cause {
+	p := new(LastResortEndpoint_Cause)
+	*p = x
+	return p
+}
+
+func (x LastResortEndpoint_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LastResortEndpoint_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+}
+
+func (LastResortEndpoint_Cause) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[5]
+}
+
+func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
+func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 0}
+}
+
 // 0 to 14 are the operators of TargetingRule.
 type Condition_Operator int32
 
@@ -388,11 +440,11 @@ func (x Condition_Operator) String() string {
 }
 
 func (Condition_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
 }
 
 func (Condition_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[5]
+	return &file_dona_v1_control_proto_enumTypes[6]
 }
 
 func (x Condition_Operator) Number() protoreflect.EnumNumber {
@@ -401,7 +453,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16, 0}
 }
 
 type TargetingRule_Operator int32
@@ -473,11 +525,11 @@ func (x TargetingRule_Operator) String() string {
 }
 
 func (TargetingRule_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
 }
 
 func (TargetingRule_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[6]
+	return &file_dona_v1_control_proto_enumTypes[7]
 }
 
 func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
@@ -486,7 +538,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type AuditEvent_Decision int32
@@ -522,11 +574,11 @@ func (x AuditEvent_Decision) String() string {
 }
 
 func (AuditEvent_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
 }
 
 func (AuditEvent_Decision) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[7]
+	return &file_dona_v1_control_proto_enumTypes[8]
 }
 
 func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
@@ -535,7 +587,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -589,11 +641,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[8]
+	return &file_dona_v1_control_proto_enumTypes[9]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -602,7 +654,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type RolloutStatus_State int32
@@ -656,11 +708,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[9]
+	return &file_dona_v1_control_proto_enumTypes[10]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -669,7 +721,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -708,11 +760,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -721,7 +773,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
 }
 
 type Deployment_State int32
@@ -766,11 +818,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[11]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -779,7 +831,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type EndpointHealth_State int32
@@ -818,11 +870,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[12]
+	return &file_dona_v1_control_proto_enumTypes[13]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -831,7 +883,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type Empty struct {
@@ -1303,7 +1355,10 @@ type ConfigSnapshot struct {
 	RemovedFlags        []string               `protobuf:"bytes,12,rep,name=removed_flags,json=removedFlags,proto3" json:"removed_flags,omitempty"`             // DELTA: flag keys
 	QuarantinedVariants []string               `protobuf:"bytes,13,rep,name=quarantined_variants,json=quarantinedVariants,proto3" json:"quarantined_variants,omitempty"`
 	// DELTA: the parts that replace the client's current values, even when empty.
-	Replaced      []ConfigSnapshot_Section `protobuf:"varint,14,rep,packed,name=replaced,proto3,enum=dona.v1.ConfigSnapshot_Section" json:"replaced,omitempty"`
+	Replaced []ConfigSnapshot_Section `protobuf:"varint,14,rep,packed,name=replaced,proto3,enum=dona.v1.ConfigSnapshot_Section" json:"replaced,omitempty"`
+	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces
+	// the client's current value; absent = none.
+	LastResort    *LastResort `protobuf:"bytes,15,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1436,6 +1491,154 @@ func (x *ConfigSnapshot) GetReplaced() []ConfigSnapshot_Section {
 	return nil
 }
 
+func (x *ConfigSnapshot) GetLastResort() *LastResort {
+	if x != nil {
+		return x.LastResort
+	}
+	return nil
+}
+
+// What may serve a request that has no eligible endpoint. Residency and quarantine apply.
+//
+// For clients that ignore this message, the host moves the snapshot's weights to another
+// variant, or gives unhealthy and terminating endpoints an lb_weight, while nothing else
+// can serve. A client that reads it uses weights and endpoints from here instead.
+type LastResort struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variants      []string               `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`    // not in the split but permitted, in order of preference
+	Endpoints     []*LastResortEndpoint  `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`  // of permitted variants, sorted by id
+	Weights       []*VariantWeight       `protobuf:"bytes,3,rep,name=weights,proto3" json:"weights,omitempty"`      // the configured split, if the host moved the weights
+	Canary        string                 `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`        // of a running rollout: the endpoints of stable come before it
+	Unchanged     bool                   `protobuf:"varint,5,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // DELTA: keep the current value
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastResort) Reset() {
+	*x = LastResort{}
+	mi := &file_dona_v1_control_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastResort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastResort) ProtoMessage() {}
+
+func (x *LastResort) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
+func (*LastResort) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LastResort) GetVariants() []string {
+	if x != nil {
+		return x.Variants
+	}
+	return nil
+}
+
+func (x *LastResort) GetEndpoints() []*LastResortEndpoint {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *LastResort) GetWeights() []*VariantWeight {
+	if x != nil {
+		return x.Weights
+	}
+	return nil
+}
+
+func (x *LastResort) GetCanary() string {
+	if x != nil {
+		return x.Canary
+	}
+	return ""
+}
+
+func (x *LastResort) GetUnchanged() bool {
+	if x != nil {
+		return x.Unchanged
+	}
+	return false
+}
+
+type LastResortEndpoint struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Endpoint      *Endpoint                `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Cause         LastResortEndpoint_Cause `protobuf:"varint,2,opt,name=cause,proto3,enum=dona.v1.LastResortEndpoint_Cause" json:"cause,omitempty"` // skip the endpoint if the value is unknown
+	SilentUnixMs  int64                    `protobuf:"varint,3,opt,name=silent_unix_ms,json=silentUnixMs,proto3" json:"silent_unix_ms,omitempty"`   // SILENT: when the host removed it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastResortEndpoint) Reset() {
+	*x = LastResortEndpoint{}
+	mi := &file_dona_v1_control_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastResortEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastResortEndpoint) ProtoMessage() {}
+
+func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
+func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
+	if x != nil {
+		return x.Endpoint
+	}
+	return nil
+}
+
+func (x *LastResortEndpoint) GetCause() LastResortEndpoint_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return LastResortEndpoint_CAUSE_UNSPECIFIED
+}
+
+func (x *LastResortEndpoint) GetSilentUnixMs() int64 {
+	if x != nil {
+		return x.SilentUnixMs
+	}
+	return 0
+}
+
 type Endpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1450,7 +1653,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1665,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1678,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Endpoint) GetId() string {
@@ -1536,7 +1739,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1751,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1764,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -1618,7 +1821,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1833,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1846,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -1684,7 +1887,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1899,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1912,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -1738,7 +1941,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1750,7 +1953,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1763,7 +1966,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -1808,7 +2011,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +2023,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +2036,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -1944,7 +2147,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2159,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2172,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -2007,7 +2210,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2222,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2235,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -2153,7 +2356,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2368,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2381,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -2212,7 +2415,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2427,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2440,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -2273,7 +2476,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2285,7 +2488,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2298,7 +2501,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -2361,7 +2564,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2373,7 +2576,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2589,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -2430,7 +2633,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2645,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2658,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -2527,7 +2730,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2742,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2755,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -2603,13 +2806,14 @@ type CallOutcome struct {
 	ConfigVersion uint64                 `protobuf:"varint,9,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
 	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`                             // number of identical outcomes aggregated; 0 = 1
 	LoadReport    bool                   `protobuf:"varint,11,opt,name=load_report,json=loadReport,proto3" json:"load_report,omitempty"` // counted from an xDS load report: no latency, status or endpoint
+	LastResort    bool                   `protobuf:"varint,12,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"` // the endpoint was used as a last resort
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2621,7 +2825,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2634,7 +2838,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -2714,6 +2918,13 @@ func (x *CallOutcome) GetLoadReport() bool {
 	return false
 }
 
+func (x *CallOutcome) GetLastResort() bool {
+	if x != nil {
+		return x.LastResort
+	}
+	return false
+}
+
 type Exposure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -2730,7 +2941,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2953,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2966,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -2832,7 +3043,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +3055,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +3068,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -2942,7 +3153,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3165,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3178,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -3009,7 +3220,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3232,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3245,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -3089,7 +3300,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3312,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3325,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -3289,7 +3500,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3512,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3525,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -3360,7 +3571,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3372,7 +3583,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3385,7 +3596,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -3498,7 +3709,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3721,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3734,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -3585,7 +3796,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3597,7 +3808,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3610,7 +3821,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -3792,7 +4003,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +4015,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +4028,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -3907,7 +4118,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4130,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4143,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -4011,7 +4222,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4023,7 +4234,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4036,7 +4247,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -4089,7 +4300,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4312,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4325,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Artifact) GetService() string {
@@ -4178,7 +4389,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4401,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4414,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -4249,7 +4460,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4472,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4485,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Release) GetService() string {
@@ -4340,7 +4551,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4352,7 +4563,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4576,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -4427,7 +4638,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4650,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4663,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Deployment) GetId() string {
@@ -4531,7 +4742,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4543,7 +4754,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4556,7 +4767,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -4606,7 +4817,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4618,7 +4829,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +4842,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -4674,13 +4885,16 @@ type SetServicePolicyRequest struct {
 	ClearResidency  bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
 	HoldNewVariants *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"` // a new variant gets no traffic until a rollout, weight or flag selects it
 	AuditPerBatch   *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`       // audit each client report separately instead of one summary per interval
+	LastResort      *bool                  `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                 // false = fail a request that has no eligible or standby endpoint
+	Reporters       []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                            // the caller services whose reports count toward rollouts; replaces the list
+	ClearReporters  bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`           // count the reports of all callers
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4692,7 +4906,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +4919,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -4771,6 +4985,27 @@ func (x *SetServicePolicyRequest) GetAuditPerBatch() bool {
 	return false
 }
 
+func (x *SetServicePolicyRequest) GetLastResort() bool {
+	if x != nil && x.LastResort != nil {
+		return *x.LastResort
+	}
+	return false
+}
+
+func (x *SetServicePolicyRequest) GetReporters() []string {
+	if x != nil {
+		return x.Reporters
+	}
+	return nil
+}
+
+func (x *SetServicePolicyRequest) GetClearReporters() bool {
+	if x != nil {
+		return x.ClearReporters
+	}
+	return false
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4780,7 +5015,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4792,7 +5027,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4805,7 +5040,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -4837,7 +5072,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +5084,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +5097,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -4975,7 +5210,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5222,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5235,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -5042,7 +5277,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5054,7 +5289,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5067,7 +5302,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -5141,21 +5376,23 @@ func (x *EndpointHealth) GetRegion() string {
 }
 
 type ServicePolicy struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Residency       *ResidencyPolicy       `protobuf:"bytes,1,opt,name=residency,proto3" json:"residency,omitempty"`
-	Strategy        string                 `protobuf:"bytes,2,opt,name=strategy,proto3" json:"strategy,omitempty"`
-	StrategyConfig  *structpb.Struct       `protobuf:"bytes,3,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	Probe           string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
-	ProbeConfig     *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	HoldNewVariants bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
-	AuditPerBatch   bool                   `protobuf:"varint,7,opt,name=audit_per_batch,json=auditPerBatch,proto3" json:"audit_per_batch,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Residency          *ResidencyPolicy       `protobuf:"bytes,1,opt,name=residency,proto3" json:"residency,omitempty"`
+	Strategy           string                 `protobuf:"bytes,2,opt,name=strategy,proto3" json:"strategy,omitempty"`
+	StrategyConfig     *structpb.Struct       `protobuf:"bytes,3,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
+	Probe              string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
+	ProbeConfig        *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
+	HoldNewVariants    bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
+	AuditPerBatch      bool                   `protobuf:"varint,7,opt,name=audit_per_batch,json=auditPerBatch,proto3" json:"audit_per_batch,omitempty"`
+	LastResortDisabled bool                   `protobuf:"varint,8,opt,name=last_resort_disabled,json=lastResortDisabled,proto3" json:"last_resort_disabled,omitempty"`
+	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"` // the caller services whose reports count toward rollouts; empty = all
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5404,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5417,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -5232,6 +5469,20 @@ func (x *ServicePolicy) GetAuditPerBatch() bool {
 	return false
 }
 
+func (x *ServicePolicy) GetLastResortDisabled() bool {
+	if x != nil {
+		return x.LastResortDisabled
+	}
+	return false
+}
+
+func (x *ServicePolicy) GetReporters() []string {
+	if x != nil {
+		return x.Reporters
+	}
+	return nil
+}
+
 type ExposureCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -5245,7 +5496,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5257,7 +5508,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5270,7 +5521,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -5321,7 +5572,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5333,7 +5584,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5346,7 +5597,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -5396,7 +5647,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5659,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5672,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Ingress) GetService() string {
@@ -5462,7 +5713,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5474,7 +5725,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5487,7 +5738,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -5513,7 +5764,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5776,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5789,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -5559,7 +5810,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5571,7 +5822,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5584,7 +5835,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SharedService) GetService() string {
@@ -5617,7 +5868,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5629,7 +5880,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5642,7 +5893,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -5661,7 +5912,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5924,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5937,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -5705,7 +5956,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +5968,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +5981,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -5749,7 +6000,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5761,7 +6012,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5774,7 +6025,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -5794,7 +6045,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5806,7 +6057,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5819,7 +6070,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -5846,7 +6097,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5858,7 +6109,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5871,7 +6122,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -5898,7 +6149,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6161,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6174,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -5948,7 +6199,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6211,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6224,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 type ListServicesReply struct {
@@ -5985,7 +6236,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5997,7 +6248,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6010,7 +6261,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -6035,7 +6286,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6047,7 +6298,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6060,7 +6311,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -6125,7 +6376,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6137,7 +6388,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6150,7 +6401,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -6236,7 +6487,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\faccept_delta\x18\x05 \x01(\bR\vacceptDelta\x12%\n" +
 	"\x0ecaller_service\x18\x06 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
-	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xb4\x06\n" +
+	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xea\x06\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -6252,7 +6503,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11removed_endpoints\x18\v \x03(\tR\x10removedEndpoints\x12#\n" +
 	"\rremoved_flags\x18\f \x03(\tR\fremovedFlags\x121\n" +
 	"\x14quarantined_variants\x18\r \x03(\tR\x13quarantinedVariants\x12;\n" +
-	"\breplaced\x18\x0e \x03(\x0e2\x1f.dona.v1.ConfigSnapshot.SectionR\breplaced\"O\n" +
+	"\breplaced\x18\x0e \x03(\x0e2\x1f.dona.v1.ConfigSnapshot.SectionR\breplaced\x124\n" +
+	"\vlast_resort\x18\x0f \x01(\v2\x13.dona.v1.LastResortR\n" +
+	"lastResort\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -6264,7 +6517,23 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\x97\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xcb\x01\n" +
+	"\n" +
+	"LastResort\x12\x1a\n" +
+	"\bvariants\x18\x01 \x03(\tR\bvariants\x129\n" +
+	"\tendpoints\x18\x02 \x03(\v2\x1b.dona.v1.LastResortEndpointR\tendpoints\x120\n" +
+	"\aweights\x18\x03 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x16\n" +
+	"\x06canary\x18\x04 \x01(\tR\x06canary\x12\x1c\n" +
+	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\x80\x02\n" +
+	"\x12LastResortEndpoint\x12-\n" +
+	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x127\n" +
+	"\x05cause\x18\x02 \x01(\x0e2!.dona.v1.LastResortEndpoint.CauseR\x05cause\x12$\n" +
+	"\x0esilent_unix_ms\x18\x03 \x01(\x03R\fsilentUnixMs\"\\\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fCAUSE_UNHEALTHY\x10\x01\x12\x15\n" +
+	"\x11CAUSE_TERMINATING\x10\x02\x12\x10\n" +
+	"\fCAUSE_SILENT\x10\x03\"\x97\x01\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -6400,7 +6669,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xcd\x02\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xee\x02\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -6416,7 +6685,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\n" +
 	" \x01(\rR\x05count\x12\x1f\n" +
 	"\vload_report\x18\v \x01(\bR\n" +
-	"loadReport\"\xf2\x01\n" +
+	"loadReport\x12\x1f\n" +
+	"\vlast_resort\x18\f \x01(\bR\n" +
+	"lastResort\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -6662,7 +6933,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xcc\x03\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xc9\x04\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -6672,9 +6943,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fprobe_config\x18\x06 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12'\n" +
 	"\x0fclear_residency\x18\a \x01(\bR\x0eclearResidency\x12/\n" +
 	"\x11hold_new_variants\x18\b \x01(\bH\x00R\x0fholdNewVariants\x88\x01\x01\x12+\n" +
-	"\x0faudit_per_batch\x18\t \x01(\bH\x01R\rauditPerBatch\x88\x01\x01B\x14\n" +
+	"\x0faudit_per_batch\x18\t \x01(\bH\x01R\rauditPerBatch\x88\x01\x01\x12$\n" +
+	"\vlast_resort\x18\n" +
+	" \x01(\bH\x02R\n" +
+	"lastResort\x88\x01\x01\x12\x1c\n" +
+	"\treporters\x18\v \x03(\tR\treporters\x12'\n" +
+	"\x0fclear_reporters\x18\f \x01(\bR\x0eclearReportersB\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
-	"\x10_audit_per_batch\",\n" +
+	"\x10_audit_per_batchB\x0e\n" +
+	"\f_last_resort\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"\xfc\x04\n" +
 	"\vStatusReply\x12/\n" +
@@ -6715,7 +6992,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcb\x02\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\x9b\x03\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -6723,7 +7000,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05probe\x18\x04 \x01(\tR\x05probe\x12:\n" +
 	"\fprobe_config\x18\x05 \x01(\v2\x17.google.protobuf.StructR\vprobeConfig\x12*\n" +
 	"\x11hold_new_variants\x18\x06 \x01(\bR\x0fholdNewVariants\x12&\n" +
-	"\x0faudit_per_batch\x18\a \x01(\bR\rauditPerBatch\"\xa3\x01\n" +
+	"\x0faudit_per_batch\x18\a \x01(\bR\rauditPerBatch\x120\n" +
+	"\x14last_resort_disabled\x18\b \x01(\bR\x12lastResortDisabled\x12\x1c\n" +
+	"\treporters\x18\t \x03(\tR\treporters\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
@@ -6851,215 +7130,223 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
 	(Verdict)(0),                         // 2: dona.v1.Verdict
 	(ConfigSnapshot_Form)(0),             // 3: dona.v1.ConfigSnapshot.Form
 	(ConfigSnapshot_Section)(0),          // 4: dona.v1.ConfigSnapshot.Section
-	(Condition_Operator)(0),              // 5: dona.v1.Condition.Operator
-	(TargetingRule_Operator)(0),          // 6: dona.v1.TargetingRule.Operator
-	(AuditEvent_Decision)(0),             // 7: dona.v1.AuditEvent.Decision
-	(ControlRolloutRequest_Action)(0),    // 8: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 9: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 10: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 11: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 12: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 13: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 14: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 15: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 16: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 17: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 18: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 19: dona.v1.ConfigSnapshot
-	(*Endpoint)(nil),                     // 20: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 21: dona.v1.VariantWeight
-	(*SetWeightsRequest)(nil),            // 22: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 23: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 24: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 25: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 26: dona.v1.FlagValue
-	(*Condition)(nil),                    // 27: dona.v1.Condition
-	(*Bucketing)(nil),                    // 28: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 29: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 30: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 31: dona.v1.SetFlagRequest
-	(*StatsBatch)(nil),                   // 32: dona.v1.StatsBatch
-	(*OpenCalls)(nil),                    // 33: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 34: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 35: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 36: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 37: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 38: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 39: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 40: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 41: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 42: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 43: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 44: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 45: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 46: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 47: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 48: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 49: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 50: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 51: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 52: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 53: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 54: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 55: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 56: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 57: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 58: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 59: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 60: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 61: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 62: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 63: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 64: dona.v1.IngressRules
-	(*SharedService)(nil),                // 65: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 66: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 67: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 68: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 69: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 70: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 71: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 72: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 73: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 74: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 75: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 76: dona.v1.AttestationReply
-	nil,                                  // 77: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 78: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 79: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 80: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 81: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 82: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 83: google.protobuf.Struct
+	(LastResortEndpoint_Cause)(0),        // 5: dona.v1.LastResortEndpoint.Cause
+	(Condition_Operator)(0),              // 6: dona.v1.Condition.Operator
+	(TargetingRule_Operator)(0),          // 7: dona.v1.TargetingRule.Operator
+	(AuditEvent_Decision)(0),             // 8: dona.v1.AuditEvent.Decision
+	(ControlRolloutRequest_Action)(0),    // 9: dona.v1.ControlRolloutRequest.Action
+	(RolloutStatus_State)(0),             // 10: dona.v1.RolloutStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 11: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 12: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 13: dona.v1.EndpointHealth.State
+	(*Empty)(nil),                        // 14: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 15: dona.v1.EndpointHeartbeat
+	(*GetDrainStatusRequest)(nil),        // 16: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 17: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 18: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 19: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 20: dona.v1.ConfigSnapshot
+	(*LastResort)(nil),                   // 21: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 22: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 23: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 24: dona.v1.VariantWeight
+	(*SetWeightsRequest)(nil),            // 25: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 26: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 27: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 28: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 29: dona.v1.FlagValue
+	(*Condition)(nil),                    // 30: dona.v1.Condition
+	(*Bucketing)(nil),                    // 31: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 32: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 33: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 34: dona.v1.SetFlagRequest
+	(*StatsBatch)(nil),                   // 35: dona.v1.StatsBatch
+	(*OpenCalls)(nil),                    // 36: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 37: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 38: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 39: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 40: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 41: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 42: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 43: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 44: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 45: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 46: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 47: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 48: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 49: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 50: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 51: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 52: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 53: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 54: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 55: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 56: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 57: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 58: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 59: dona.v1.StatusReply
+	(*CheckStatus)(nil),                  // 60: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 61: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 62: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 63: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 64: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 65: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 66: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 67: dona.v1.IngressRules
+	(*SharedService)(nil),                // 68: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 69: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 70: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 71: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 72: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 73: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 74: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 75: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 76: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 77: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 78: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 79: dona.v1.AttestationReply
+	nil,                                  // 80: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 81: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 82: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 83: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 84: dona.v1.Release.ConfigEntry
+	(*Plan)(nil),                         // 85: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 86: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	77, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	20, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	21, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	25, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	24, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	82, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	80, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	23, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	24, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	28, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	27, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	85, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	23, // 8: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	30, // 9: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,  // 10: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	26, // 11: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	27, // 12: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	5,  // 13: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	28, // 14: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	6,  // 15: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	27, // 16: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	29, // 17: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	28, // 18: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	25, // 19: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	34, // 20: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	35, // 21: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	36, // 22: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	37, // 23: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	34, // 24: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	33, // 25: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	1,  // 26: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	7,  // 27: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	41, // 28: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	40, // 29: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	83, // 30: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	8,  // 31: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	9,  // 32: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	44, // 33: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	40, // 34: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,  // 35: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	78, // 36: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	79, // 37: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	80, // 38: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	81, // 39: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	10, // 40: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	39, // 41: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	10, // 42: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	11, // 43: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	24, // 44: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	83, // 45: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	83, // 46: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	19, // 47: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	43, // 48: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	45, // 49: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	51, // 50: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	61, // 51: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	62, // 52: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	65, // 53: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	60, // 54: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	59, // 55: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	57, // 56: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	58, // 57: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	12, // 58: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	24, // 59: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	83, // 60: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	83, // 61: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,  // 62: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	37, // 63: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	62, // 64: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	47, // 65: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	49, // 66: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	14, // 67: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	18, // 68: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	32, // 69: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	63, // 70: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	15, // 71: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	31, // 72: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	39, // 73: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	42, // 74: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	22, // 75: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	46, // 76: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	48, // 77: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	50, // 78: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	52, // 79: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	53, // 80: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	54, // 81: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	55, // 82: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	55, // 83: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	73, // 84: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	66, // 85: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	68, // 86: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	70, // 87: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	71, // 88: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	72, // 89: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	75, // 90: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	17, // 91: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	19, // 92: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	38, // 93: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	64, // 94: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	16, // 95: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	13, // 96: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	13, // 97: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	43, // 98: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	13, // 99: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	47, // 100: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	49, // 101: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	51, // 102: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	13, // 103: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	13, // 104: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	13, // 105: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	56, // 106: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	56, // 107: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	74, // 108: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	67, // 109: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	69, // 110: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	13, // 111: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	13, // 112: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	13, // 113: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	76, // 114: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	91, // [91:115] is the sub-list for method output_type
-	67, // [67:91] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	21, // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	22, // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	24, // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	23, // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	5,  // 12: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	26, // 13: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	33, // 14: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,  // 15: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	29, // 16: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	30, // 17: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	6,  // 18: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	31, // 19: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	7,  // 20: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	30, // 21: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	32, // 22: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	31, // 23: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	28, // 24: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	37, // 25: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	38, // 26: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	39, // 27: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	40, // 28: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	37, // 29: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	36, // 30: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	1,  // 31: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,  // 32: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	44, // 33: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	43, // 34: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	86, // 35: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,  // 36: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	10, // 37: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	47, // 38: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	43, // 39: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,  // 40: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	81, // 41: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	82, // 42: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	83, // 43: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	84, // 44: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	11, // 45: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	42, // 46: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	11, // 47: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	12, // 48: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	27, // 49: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	86, // 50: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	86, // 51: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	20, // 52: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	46, // 53: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	48, // 54: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	54, // 55: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	64, // 56: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	65, // 57: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	68, // 58: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	63, // 59: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	62, // 60: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	60, // 61: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	61, // 62: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	13, // 63: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	27, // 64: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	86, // 65: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	86, // 66: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,  // 67: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	40, // 68: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	65, // 69: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	50, // 70: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	52, // 71: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	15, // 72: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	19, // 73: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	35, // 74: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	66, // 75: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	16, // 76: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	34, // 77: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	42, // 78: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	45, // 79: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	25, // 80: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	49, // 81: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	51, // 82: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	53, // 83: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	55, // 84: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	56, // 85: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	57, // 86: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	58, // 87: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	58, // 88: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	76, // 89: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	69, // 90: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	71, // 91: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	73, // 92: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	74, // 93: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	75, // 94: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	78, // 95: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	18, // 96: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	20, // 97: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	41, // 98: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	67, // 99: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	17, // 100: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	14, // 101: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	14, // 102: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	46, // 103: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	14, // 104: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	50, // 105: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	52, // 106: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	54, // 107: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	14, // 108: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	14, // 109: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	14, // 110: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	59, // 111: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	59, // 112: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	77, // 113: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	70, // 114: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	72, // 115: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	14, // 116: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	14, // 117: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	14, // 118: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	79, // 119: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	96, // [96:120] is the sub-list for method output_type
+	72, // [72:96] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7068,21 +7355,21 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_control_proto_msgTypes[14].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[16].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[26].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[41].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[28].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   69,
+			NumEnums:      14,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

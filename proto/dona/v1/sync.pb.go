@@ -28,10 +28,12 @@ type SyncedEndpoint struct {
 	Variant string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
 	Region  string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
 	Zone    string                 `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
-	// Shutting down; receives no new requests.
+	// Shutting down; receives new requests only as a last resort.
 	Draining bool `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`
-	// Unhealthy; receives no new requests, and a rollout counts a crash.
-	Failed        bool `protobuf:"varint,7,opt,name=failed,proto3" json:"failed,omitempty"`
+	// Unhealthy; receives new requests only as a last resort, and a rollout counts a crash.
+	Failed bool `protobuf:"varint,7,opt,name=failed,proto3" json:"failed,omitempty"`
+	// With draining: it no longer serves, so it is not a last resort.
+	Stopped       bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,6 +113,13 @@ func (x *SyncedEndpoint) GetDraining() bool {
 func (x *SyncedEndpoint) GetFailed() bool {
 	if x != nil {
 		return x.Failed
+	}
+	return false
+}
+
+func (x *SyncedEndpoint) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
 	}
 	return false
 }
@@ -369,7 +378,7 @@ var File_dona_v1_sync_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sync_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/sync.proto\x12\adona.v1\"\xb4\x01\n" +
+	"\x12dona/v1/sync.proto\x12\adona.v1\"\xce\x01\n" +
 	"\x0eSyncedEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -377,7 +386,8 @@ const file_dona_v1_sync_proto_rawDesc = "" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x12\n" +
 	"\x04zone\x18\x05 \x01(\tR\x04zone\x12\x1a\n" +
 	"\bdraining\x18\x06 \x01(\bR\bdraining\x12\x16\n" +
-	"\x06failed\x18\a \x01(\bR\x06failed\"\xc0\x01\n" +
+	"\x06failed\x18\a \x01(\bR\x06failed\x12\x18\n" +
+	"\astopped\x18\b \x01(\bR\astopped\"\xc0\x01\n" +
 	"\x14SyncEndpointsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12)\n" +

@@ -460,7 +460,8 @@ type EndpointState struct {
 	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
 	InstanceId    uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Failed        bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
-	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"` // the controller that syncs it; empty if it has a lease
+	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`    // the controller that syncs it; empty if it has a lease
+	Stopped       bool                   `protobuf:"varint,11,opt,name=stopped,proto3" json:"stopped,omitempty"` // synced and draining, and no longer serves
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +566,249 @@ func (x *EndpointState) GetSource() string {
 	return ""
 }
 
+func (x *EndpointState) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+// svc/<service>/lastresort. Best-effort.
+type LastResortState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Silent        []*SilentEndpoint      `protobuf:"bytes,1,rep,name=silent,proto3" json:"silent,omitempty"`                // oldest first
+	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"` // store clock, when a caller last reported a last-resort call
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastResortState) Reset() {
+	*x = LastResortState{}
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastResortState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastResortState) ProtoMessage() {}
+
+func (x *LastResortState) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastResortState.ProtoReflect.Descriptor instead.
+func (*LastResortState) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LastResortState) GetSilent() []*SilentEndpoint {
+	if x != nil {
+		return x.Silent
+	}
+	return nil
+}
+
+func (x *LastResortState) GetUsedMs() int64 {
+	if x != nil {
+		return x.UsedMs
+	}
+	return 0
+}
+
+// An endpoint whose lease ended without a deregistration. Times are by the store's clock.
+type SilentEndpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Endpoint      *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`                           // see Lease.identity
+	HeartbeatMs   int64                  `protobuf:"varint,3,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"` // its last heartbeat
+	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`             // when its lease ended
+	ServedMs      int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`          // since_ms, or the time of a later successful call
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SilentEndpoint) Reset() {
+	*x = SilentEndpoint{}
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SilentEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SilentEndpoint) ProtoMessage() {}
+
+func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
+func (*SilentEndpoint) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
+	if x != nil {
+		return x.Endpoint
+	}
+	return nil
+}
+
+func (x *SilentEndpoint) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *SilentEndpoint) GetHeartbeatMs() int64 {
+	if x != nil {
+		return x.HeartbeatMs
+	}
+	return 0
+}
+
+func (x *SilentEndpoint) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *SilentEndpoint) GetServedMs() int64 {
+	if x != nil {
+		return x.ServedMs
+	}
+	return 0
+}
+
+// address/<SHA-256 of host:port>: the endpoints that have an address, oldest first.
+// Best-effort.
+type AddressClaims struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claims        []*AddressClaim        `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddressClaims) Reset() {
+	*x = AddressClaims{}
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddressClaims) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddressClaims) ProtoMessage() {}
+
+func (x *AddressClaims) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddressClaims.ProtoReflect.Descriptor instead.
+func (*AddressClaims) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *AddressClaims) GetClaims() []*AddressClaim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+type AddressClaim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	EndpointId    string                 `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	RegisteredMs  int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"` // store clock; 0 once the endpoint is silent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddressClaim) Reset() {
+	*x = AddressClaim{}
+	mi := &file_state_v1_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddressClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddressClaim) ProtoMessage() {}
+
+func (x *AddressClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddressClaim.ProtoReflect.Descriptor instead.
+func (*AddressClaim) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AddressClaim) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *AddressClaim) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *AddressClaim) GetRegisteredMs() int64 {
+	if x != nil {
+		return x.RegisteredMs
+	}
+	return 0
+}
+
 // sync/<source>; index sync. The last call of an endpoint controller.
 type SyncSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -577,7 +821,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -589,7 +833,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -602,7 +846,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -637,7 +881,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +893,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +906,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -691,7 +935,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +947,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +960,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -757,7 +1001,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +1013,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +1026,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -803,7 +1047,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +1059,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +1072,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -855,7 +1099,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +1111,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +1124,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -902,7 +1146,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -914,7 +1158,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -927,7 +1171,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -968,7 +1212,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1224,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1237,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1015,7 +1259,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1271,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1284,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1079,7 +1323,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1335,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1348,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Planning) GetHost() string {
@@ -1182,7 +1426,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
-	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\x96\x03\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xb0\x03\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -1197,10 +1441,27 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"instanceId\x12\x16\n" +
 	"\x06failed\x18\t \x01(\bR\x06failed\x12\x16\n" +
 	"\x06source\x18\n" +
-	" \x01(\tR\x06source\x1a9\n" +
+	" \x01(\tR\x06source\x12\x18\n" +
+	"\astopped\x18\v \x01(\bR\astopped\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\x0fLastResortState\x120\n" +
+	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
+	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\"\xb6\x01\n" +
+	"\x0eSilentEndpoint\x12-\n" +
+	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12!\n" +
+	"\fheartbeat_ms\x18\x03 \x01(\x03R\vheartbeatMs\x12\x19\n" +
+	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x1b\n" +
+	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\"?\n" +
+	"\rAddressClaims\x12.\n" +
+	"\x06claims\x18\x01 \x03(\v2\x16.state.v1.AddressClaimR\x06claims\"n\n" +
+	"\fAddressClaim\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
+	"\vendpoint_id\x18\x02 \x01(\tR\n" +
+	"endpointId\x12#\n" +
+	"\rregistered_ms\x18\x03 \x01(\x03R\fregisteredMs\"Z\n" +
 	"\n" +
 	"SyncSource\x12\x17\n" +
 	"\async_id\x18\x01 \x01(\x06R\x06syncId\x12\x17\n" +
@@ -1258,7 +1519,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_state_v1_service_proto_goTypes = []any{
 	(*ServiceHead)(nil),        // 0: state.v1.ServiceHead
 	(*ServiceList)(nil),        // 1: state.v1.ServiceList
@@ -1267,41 +1528,48 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*ExposureTally)(nil),      // 4: state.v1.ExposureTally
 	(*Cell)(nil),               // 5: state.v1.Cell
 	(*EndpointState)(nil),      // 6: state.v1.EndpointState
-	(*SyncSource)(nil),         // 7: state.v1.SyncSource
-	(*Crashes)(nil),            // 8: state.v1.Crashes
-	(*Crash)(nil),              // 9: state.v1.Crash
-	(*FlagState)(nil),          // 10: state.v1.FlagState
-	(*Weights)(nil),            // 11: state.v1.Weights
-	(*Quarantine)(nil),         // 12: state.v1.Quarantine
-	(*QuarantinedVariant)(nil), // 13: state.v1.QuarantinedVariant
-	(*Policy)(nil),             // 14: state.v1.Policy
-	(*PlanState)(nil),          // 15: state.v1.PlanState
-	(*Planning)(nil),           // 16: state.v1.Planning
-	nil,                        // 17: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),             // 18: dona.v1.Reason
-	(*v1.Endpoint)(nil),        // 19: dona.v1.Endpoint
-	(*v1.FlagRule)(nil),        // 20: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),   // 21: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),   // 22: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),            // 23: dona.v1.Plan
+	(*LastResortState)(nil),    // 7: state.v1.LastResortState
+	(*SilentEndpoint)(nil),     // 8: state.v1.SilentEndpoint
+	(*AddressClaims)(nil),      // 9: state.v1.AddressClaims
+	(*AddressClaim)(nil),       // 10: state.v1.AddressClaim
+	(*SyncSource)(nil),         // 11: state.v1.SyncSource
+	(*Crashes)(nil),            // 12: state.v1.Crashes
+	(*Crash)(nil),              // 13: state.v1.Crash
+	(*FlagState)(nil),          // 14: state.v1.FlagState
+	(*Weights)(nil),            // 15: state.v1.Weights
+	(*Quarantine)(nil),         // 16: state.v1.Quarantine
+	(*QuarantinedVariant)(nil), // 17: state.v1.QuarantinedVariant
+	(*Policy)(nil),             // 18: state.v1.Policy
+	(*PlanState)(nil),          // 19: state.v1.PlanState
+	(*Planning)(nil),           // 20: state.v1.Planning
+	nil,                        // 21: state.v1.EndpointState.LabelsEntry
+	(v1.Reason)(0),             // 22: dona.v1.Reason
+	(*v1.Endpoint)(nil),        // 23: dona.v1.Endpoint
+	(*v1.FlagRule)(nil),        // 24: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),   // 25: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),   // 26: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),            // 27: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	5,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	4,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	18, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	19, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	17, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	9,  // 5: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	20, // 6: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	21, // 7: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	13, // 8: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	22, // 9: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	23, // 10: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	22, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	23, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	21, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	8,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	23, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	10, // 7: state.v1.AddressClaims.claims:type_name -> state.v1.AddressClaim
+	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	24, // 9: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	25, // 10: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	17, // 11: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	26, // 12: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	27, // 13: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1315,7 +1583,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

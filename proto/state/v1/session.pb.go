@@ -41,6 +41,7 @@ type Lease struct {
 	InFlight      uint32                 `protobuf:"varint,13,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
 	Capacity      uint32                 `protobuf:"varint,14,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	Detached      bool                   `protobuf:"varint,15,opt,name=detached,proto3" json:"detached,omitempty"` // no stream serves it: ended by the host, or broken during a freeze; waits for its client until the deadline
+	Identity      string                 `protobuf:"bytes,16,opt,name=identity,proto3" json:"identity,omitempty"`  // the SPIFFE ID that registered it; empty without mTLS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,6 +179,13 @@ func (x *Lease) GetDetached() bool {
 		return x.Detached
 	}
 	return false
+}
+
+func (x *Lease) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
 }
 
 // leases/<plane>/<scope>: what the guard against mass expiry has to know.
@@ -494,7 +502,7 @@ var File_state_v1_session_proto protoreflect.FileDescriptor
 
 const file_state_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/session.proto\x12\bstate.v1\"\xa9\x03\n" +
+	"\x16state/v1/session.proto\x12\bstate.v1\"\xc5\x03\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
@@ -518,7 +526,8 @@ const file_state_v1_session_proto_rawDesc = "" +
 	"\vutilization\x18\f \x01(\x01R\vutilization\x12\x1b\n" +
 	"\tin_flight\x18\r \x01(\rR\binFlight\x12\x1a\n" +
 	"\bcapacity\x18\x0e \x01(\rR\bcapacity\x12\x1a\n" +
-	"\bdetached\x18\x0f \x01(\bR\bdetached\"_\n" +
+	"\bdetached\x18\x0f \x01(\bR\bdetached\x12\x1a\n" +
+	"\bidentity\x18\x10 \x01(\tR\bidentity\"_\n" +
 	"\n" +
 	"LeaseScope\x12\x16\n" +
 	"\x06leases\x18\x01 \x01(\rR\x06leases\x12\x1e\n" +
