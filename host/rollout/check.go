@@ -133,7 +133,8 @@ type Result struct {
 	Wall    time.Time // the same instant on the wall clock, for people
 	Took    Measurement
 
-	host string // that measured
+	host  string // that measured
+	final bool   // the first measurement after the step's time was up; not stored
 }
 
 // Measurement is a provider's answer after the plugin boundary checked its
@@ -170,6 +171,7 @@ type Check struct {
 
 	noData        bool // the provider was queried and returned nothing usable
 	delayed       bool // within its initial delay
+	pending       bool // no result in this step yet
 	needsBaseline bool // undecidable until stable receives traffic
 }
 
@@ -198,11 +200,11 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 	c := Check{Name: q.Name, Provider: q.Provider, Verdict: Missing, Bound: q.bound(), Result: r}
 	switch {
 	case r.Began.IsZero():
-		c.Detail = "not measured yet"
+		c.Detail, c.pending = "not measured yet", true
 		return c
 	case r.Rollout != rollout || r.Step != step:
 		c.Result = Result{}
-		c.Detail = "stale: measured in another step"
+		c.Detail, c.pending = "stale: measured in another step", true
 		return c
 	}
 	c.Began = r.Began

@@ -71,8 +71,12 @@ func (r Result) stored() *statev1.QueryResult {
 
 // mayClaim reports whether it is this host's turn. A host that measured successfully
 // goes first. One that failed goes last, because the cause may be its own settings.
-func (c *Controller) mayClaim(run *statev1.QueryRun, now time.Time) bool {
+// The final measurement of a step does not wait for the query's interval.
+func (c *Controller) mayClaim(run *statev1.QueryRun, timeUp, now time.Time) bool {
 	due := fromMS(run.DueMs)
+	if run.ClaimedMs < toMS(timeUp) {
+		due = fromMS(min(run.DueMs, max(run.EarliestMs, toMS(timeUp))))
+	}
 	switch mine := run.Owner == c.o.HostID; {
 	case toMS(now) < run.ClaimedMs: // the store's clock was set back
 		return true
@@ -96,10 +100,14 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 	// Read separately from the claim, which would conflict with every tick and report.
 	err = c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		req = nil
-		if run, err = loadRun(tx, key); err != nil || !c.mayClaim(run, tx.Now()) {
+		if run, err = loadRun(tx, key); err != nil {
 			return err
 		}
 		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !running(&r) {
+			return err
+		}
+		s, err := stateOf(&r)
+		if err != nil || !s.due(q, tx.Now()) || !c.mayClaim(run, s.timeUp, tx.Now()) {
 			return err
 		}
 		state := run.Result.GetState()
@@ -107,6 +115,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			state = kept[key.query] // from a host that does not share results
 		}
 		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
+		result.final = run.ClaimedMs < toMS(s.timeUp)
 		result.Took.State = state
 		if len(state) == 0 && run.Owner == c.o.HostID {
 			state = local
@@ -133,6 +142,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		case unavailable == nil:
 			won = true
 			next.Owner, next.ClaimedMs, next.DueMs = c.o.HostID, toMS(result.Began), toMS(tx.Now().Add(q.Timeout+slack+minRetry))
+			next.EarliestMs = next.DueMs
 		case last.GetHostId() == c.o.HostID || tx.Now().Sub(fromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(fromMS(next.DueMs)) > 3*c.o.Tick:
 			// No host is measuring: report why, and leave the claim open.
 			result.Took.Verdict, result.Took.Detail = Missing, "plugin: "+c.unavailable(q.Provider, unavailable)
@@ -155,7 +165,7 @@ func (c *Controller) unavailable(provider string, cause error) string {
 	return fmt.Sprintf("%q is unavailable on host %s: %v", provider, c.o.HostID, cause)
 }
 
-// publish stores a result and returns the time until the next evaluation.
+// publish stores a result and returns the shortest time until the next evaluation.
 func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result Result) (wait time.Duration, err error) {
 	err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		run, err := loadRun(tx, key)
@@ -165,11 +175,12 @@ func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result R
 		if run.Failures++; !result.Took.failed {
 			run.Failures = 0
 		}
-		wait = max(minRetry, result.Took.RetryAfter, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
+		wait = result.Took.RetryAfter
 		if run.Failures > promptRetries {
 			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))
 		}
-		run.Result, run.DueMs = result.stored(), toMS(tx.Now().Add(wait))
+		regular := max(wait, minRetry, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
+		run.Result, run.EarliestMs, run.DueMs = result.stored(), toMS(tx.Now().Add(wait)), toMS(tx.Now().Add(regular))
 		return store.Save(tx, runKey(key.service, key.query), run)
 	})
 	return wait, err

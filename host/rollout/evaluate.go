@@ -42,8 +42,7 @@ type evaluator struct {
 	private bool
 }
 
-// evaluate starts every query of a running step that is due. An evaluator that
-// never had a result is started at its step's first look.
+// evaluate starts every query of a running step that is due.
 func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Rollout) {
 	s, err := stateOf(r)
 	if err != nil || !s.inStep() {
@@ -113,6 +112,8 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	e.state, e.private = result.Took.State, result.Took.privateState
 	if wait, err = c.publish(ctx, key, q, result); err != nil {
 		c.failed(ctx, "save query result", key.service, err)
+	} else if result.final {
+		c.again()
 	}
 }
 

@@ -157,6 +157,8 @@ func TestStatusGrowsOld(t *testing.T) {
 		w.endpoints("v2", 1)
 		w.analyzer.say("latency", rollout.Measurement{Value: 0.1, HasValue: true})
 		w.start(request(withQuery(latency())))
+		w.tick(w.c)
+		now = now.Add(time.Second)
 		for range 2 {
 			w.tick(w.c)
 			synctest.Wait()

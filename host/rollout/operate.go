@@ -75,7 +75,7 @@ func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
 		return
 	}
 	d.Missing = missing(d.Checks, e)
-	d.Verified = s.inStep() && s.timeLeft() == 0 && len(d.Missing) == 0
+	d.Verified = s.inStep() && s.timeLeft() == 0 && s.measuredToEnd(e.Results) && len(d.Missing) == 0
 	switch {
 	case e.Op == PromoteAll || s.last():
 		d.Verified = d.Verified && s.last()

@@ -1,10 +1,15 @@
 package rollout
 
 import (
+	"slices"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
+
+// minWindow is how long a step runs before it is first measured, so that a query
+// over the step's own time range never gets an empty one.
+const minWindow = time.Second
 
 // delayLeft is the remainder of a query's initial delay at the given time.
 func (s State) delayLeft(q Query, at time.Time) time.Duration {
@@ -16,7 +21,40 @@ func (s State) delayLeft(q Query, at time.Time) time.Duration {
 
 // due reports whether a query should be measured now.
 func (s State) due(q Query, now time.Time) bool {
+	if age := now.Sub(s.StepStarted); age >= 0 && age < minWindow { // negative if the clock was set back
+		return false
+	}
 	return s.deferred == 0 && s.Step >= q.firstStep && s.delayLeft(q, now) == 0
+}
+
+// noteTimeUp records the first tick at which the step's duration has been served.
+func (s *State) noteTimeUp(now time.Time) {
+	switch {
+	case s.timeLeft() > 0:
+		s.timeUp = time.Time{}
+	case s.timeUp.IsZero(), s.timeUp.Before(s.StepStarted), s.timeUp.After(now):
+		s.timeUp = now
+	}
+}
+
+// measuredToEnd reports whether every query of the step has a result that was requested
+// after the step's time was up. An earlier result does not cover the whole step.
+func (s State) measuredToEnd(results []Result) bool {
+	for i, q := range s.Plan.Queries {
+		if s.Step >= q.firstStep && (s.timeUp.IsZero() || i >= len(results) || results[i].Began.Before(s.timeUp)) {
+			return false
+		}
+	}
+	return true
+}
+
+// firstResultsPending reports whether the step has just ended and lacks only queries whose
+// final measurement is also their first. That is no reason to hold the rollout yet.
+func (s State) firstResultsPending(missing []Check, now time.Time) bool {
+	if len(missing) == 0 || s.timeUp.IsZero() || slices.ContainsFunc(missing, func(c Check) bool { return !c.pending || c.delayed }) {
+		return false
+	}
+	return slices.ContainsFunc(s.Plan.Queries, func(q Query) bool { return now.Sub(s.timeUp) <= q.fresh()-q.interval })
 }
 
 // queryChecks evaluates the newest result of each query, and returns the updated

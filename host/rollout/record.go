@@ -79,7 +79,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		Gone:   millis(r.GetCanaryGoneMs()),
 		Reason: r.GetReason(), Unverified: r.GetUnverified(),
 
-		unmeasured: millis(r.GetUnmeasuredMs()), stalled: millis(r.GetStalledMs()),
+		unmeasured: millis(r.GetUnmeasuredMs()), stalled: millis(r.GetStalledMs()), timeUp: fromMS(r.GetTimeUpMs()),
 		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
 		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
@@ -106,7 +106,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.StepIndex, r.StepStartedMs = uint32(n.Step), toMS(n.StepStarted)
 	r.DwellMs, r.LastTickMs = uint64(n.Dwell.Milliseconds()), toMS(n.LastTick)
 	r.CanaryGoneSinceMs, r.CanaryGoneMs = toMS(n.GoneSince), uint64(n.Gone.Milliseconds())
-	r.Reason, r.Unverified = n.Reason, n.Unverified
+	r.Reason, r.Unverified, r.TimeUpMs = n.Reason, n.Unverified, toMS(n.timeUp)
 	r.UnmeasuredMs, r.StalledMs = uint64(n.unmeasured.Milliseconds()), uint64(n.stalled.Milliseconds())
 	r.AwaitingApproval, r.Approved, r.Interrupted = n.awaitingApproval, n.approved, n.interrupted
 	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()

@@ -135,6 +135,9 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	if s.Phase == Paused {
 		b.WriteString(" (timer stopped)")
 	}
+	if s.Phase == Progressing && left == 0 && !s.measuredToEnd(e.Results) {
+		b.WriteString("; waiting for the final measurement")
+	}
 	for _, a := range st.GetAnalysis() {
 		if a.GetVerdict() != donav1.Verdict_VERDICT_PASS {
 			fmt.Fprintf(&b, "; %s: %s %s", a.GetName(), strings.TrimPrefix(a.GetVerdict().String(), "VERDICT_"), a.GetDetail())

@@ -41,6 +41,7 @@ type State struct {
 
 	// See statev1.Rollout for the meaning of these fields.
 	unmeasured, stalled        time.Duration
+	timeUp                     time.Time
 	awaitingApproval, approved bool
 	controlSplit, keepSplit    bool
 	interrupted, reinstated    bool
@@ -149,6 +150,7 @@ func Step(s State, e Evidence, now time.Time) Decision {
 			n.Gone = 0 // a shared outage
 		}
 		if e.fleet.crashes > s.crashes {
+			n.timeUp = time.Time{}
 			n.unmeasured = n.Dwell // the canary must survive a whole step
 		}
 		n.crashes = e.fleet.crashes
@@ -170,6 +172,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 			n.unmeasured += served
 		}
 	}
+	n.noteTimeUp(now)
 	blocked := s.Phase == Holding && slices.ContainsFunc(d.Missing, func(c Check) bool { return !c.delayed })
 	if (blocked || unmeasured) && d.stall(e, served, clip(listMissing(d.Missing), maxReason)) {
 		return
@@ -179,9 +182,10 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 		if len(d.Missing) == 0 {
 			d.move(Resumed, Progressing, "evidence", "all checks pass again")
 		}
+	case n.firstResultsPending(d.Missing, now):
 	case len(d.Missing) > 0 && n.Dwell >= s.Plan.duration(s.Step):
 		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
-	case n.timeLeft() > 0:
+	case n.timeLeft() > 0, !n.measuredToEnd(e.Results):
 	case s.Plan.step(s.Step).GetApproval() && !s.approved:
 		d.move(WasPaused, Paused, "approval", "awaiting approval")
 		n.PausedFrom, n.awaitingApproval = Progressing, true
@@ -312,7 +316,7 @@ func (d *Decision) newStep(step int, now time.Time) {
 	d.NewStep = true
 	n.Step, n.StepStarted, n.LastTick = step, now, now
 	n.Dwell, n.GoneSince, n.Gone = 0, time.Time{}, 0
-	n.unmeasured, n.stalled, n.queryFailures = 0, 0, nil
+	n.unmeasured, n.stalled, n.queryFailures, n.timeUp = 0, 0, nil, time.Time{}
 	n.awaitingApproval, n.approved, n.controlSplit = false, false, false
 	if len(n.stepsStarted) == step {
 		n.stepsStarted = append(slices.Clip(n.stepsStarted), toMS(now))

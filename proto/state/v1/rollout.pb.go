@@ -62,6 +62,7 @@ type Rollout struct {
 	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"`    // the canary of a deferred rollback that this rollout replaced
 	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
 	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
+	TimeUpMs            int64                   `protobuf:"varint,38,opt,name=time_up_ms,json=timeUpMs,proto3" json:"time_up_ms,omitempty"`                      // store clock, when a tick first found the step's duration served; 0 = not yet
 	VerifyAfterUnix     int64                   `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
 	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
 	WithdrawnShare      uint32                  `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
@@ -357,6 +358,13 @@ func (x *Rollout) GetInterrupted() bool {
 		return x.Interrupted
 	}
 	return false
+}
+
+func (x *Rollout) GetTimeUpMs() int64 {
+	if x != nil {
+		return x.TimeUpMs
+	}
+	return 0
 }
 
 func (x *Rollout) GetVerifyAfterUnix() int64 {
@@ -821,6 +829,7 @@ type QueryRun struct {
 	DueMs         int64                  `protobuf:"varint,4,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`             // store clock: the next evaluation, or the expiry of one in flight
 	Failures      uint32                 `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                    // consecutive
 	Result        *QueryResult           `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`
+	EarliestMs    int64                  `protobuf:"varint,7,opt,name=earliest_ms,json=earliestMs,proto3" json:"earliest_ms,omitempty"` // store clock: like due_ms, but ignoring the interval; for a step's final measurement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +904,13 @@ func (x *QueryRun) GetResult() *QueryResult {
 		return x.Result
 	}
 	return nil
+}
+
+func (x *QueryRun) GetEarliestMs() int64 {
+	if x != nil {
+		return x.EarliestMs
+	}
+	return 0
 }
 
 type QueryResult struct {
@@ -1041,7 +1057,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xf8\f\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x96\r\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1088,7 +1104,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0estable_regions\x18\" \x03(\tR\rstableRegions\x12)\n" +
 	"\x10fallback_variant\x18# \x01(\tR\x0ffallbackVariant\x12>\n" +
 	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\x12 \n" +
-	"\vinterrupted\x18% \x01(\bR\vinterrupted\x12*\n" +
+	"\vinterrupted\x18% \x01(\bR\vinterrupted\x12\x1c\n" +
+	"\n" +
+	"time_up_ms\x18& \x01(\x03R\btimeUpMs\x12*\n" +
 	"\x11verify_after_unix\x182 \x01(\x03R\x0fverifyAfterUnix\x12\x1e\n" +
 	"\n" +
 	"reinstated\x183 \x01(\bR\n" +
@@ -1129,7 +1147,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x16\n" +
 	"\x06counts\x18\x03 \x03(\x04R\x06counts\x12\x1c\n" +
-	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\xc0\x01\n" +
+	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\xe1\x01\n" +
 	"\bQueryRun\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x14\n" +
@@ -1138,7 +1156,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"claimed_ms\x18\x03 \x01(\x03R\tclaimedMs\x12\x15\n" +
 	"\x06due_ms\x18\x04 \x01(\x03R\x05dueMs\x12\x1a\n" +
 	"\bfailures\x18\x05 \x01(\rR\bfailures\x12-\n" +
-	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\"\xf7\x02\n" +
+	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\x12\x1f\n" +
+	"\vearliest_ms\x18\a \x01(\x03R\n" +
+	"earliestMs\"\xf7\x02\n" +
 	"\vQueryResult\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
