@@ -24,7 +24,7 @@ func (g *gateway) notReady() string {
 	switch s := g.worker.State(); {
 	case s == worker.Starting:
 		return "starting: no snapshot from the control plane yet"
-	case s != worker.Serving:
+	case s != worker.Serving && !g.worker.InGrace():
 		return s.String() + ": no valid snapshot from the control plane"
 	case !g.listening.Load():
 		return "starting: the client listener is not open yet"

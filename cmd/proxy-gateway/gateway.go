@@ -187,7 +187,11 @@ func (g *gateway) stateChanged(s worker.State) {
 	case worker.Serving:
 		g.start.Do(func() { close(g.started) })
 	case worker.Ended:
-		g.server.Cut()
+		if v := g.worker.View(); g.worker.InGrace() {
+			g.server.CutProxies(func(id string) bool { return !v.UsableInGrace(id) })
+		} else {
+			g.server.Cut()
+		}
 	}
 }
 

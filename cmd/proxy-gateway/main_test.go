@@ -60,6 +60,7 @@ type plane struct {
 	hold     chan struct{} // no snapshot is sent before it is closed; nil = at once
 	validity time.Duration
 	maxStale time.Duration
+	margin   *durationpb.Duration
 	skew     time.Duration            // of its clock
 	usable   map[string]time.Duration // how long proxies are, from each snapshot on
 
@@ -124,6 +125,7 @@ func (p *plane) RegisterWorker(_ context.Context, r *controlplanev1.RegisterWork
 	return &controlplanev1.RegisterWorkerResponse{
 		SessionId: "session", OwnershipEpoch: 1, MaxStaleAge: durationpb.New(p.maxStale), SessionTtl: durationpb.New(30 * time.Second),
 		RuntimeInterval: durationpb.New(100 * time.Millisecond), MaxRuntimeCounters: 4096, MaxOutcomeBatch: 512, ProtocolVersion: 1,
+		SafetyMargin: p.margin,
 	}, nil
 }
 

@@ -11,14 +11,8 @@ import (
 // routes has the data path go by a worker's view.
 type routes struct{ worker *worker.Worker }
 
-// Route implements forward.Routes. Past its validity a view leads nobody anywhere, and not
-// to a target directly either.
-func (r routes) Route(q *worker.Request) (*worker.Routing, bool) {
-	if r.worker.State() != worker.Serving {
-		return nil, false
-	}
-	return r.worker.View().Route(q), true
-}
+// Route implements forward.Routes.
+func (r routes) Route(q *worker.Request) (*worker.Routing, bool) { return r.worker.Route(q) }
 
 // Pick implements forward.Routes.
 func (r routes) Pick(routing *worker.Routing, q *worker.Request, tried []string) (forward.Lease, bool) {

@@ -12,7 +12,7 @@ import (
 func delta(base, next *controlplanev1.WorkerSnapshot) *controlplanev1.SnapshotDelta {
 	d := &controlplanev1.SnapshotDelta{
 		BaseVersion: base.Version, Version: next.Version, OwnershipEpoch: next.OwnershipEpoch, GeneratedAt: next.GeneratedAt, ValidUntil: next.ValidUntil,
-		Checksum: next.Checksum, ClusterId: next.ClusterId,
+		Checksum: next.Checksum, ClusterId: next.ClusterId, OutageGrace: next.OutageGrace,
 	}
 	if !equalRoutings(base.Routings, next.Routings) {
 		d.Routings, d.RoutingsChanged = next.Routings, true

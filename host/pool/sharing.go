@@ -1,11 +1,13 @@
 package pool
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
@@ -73,6 +75,15 @@ func (c *census) serving() (ids []string) {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// outageGrace tells workers which upstreams they may use after their snapshot has expired.
+func (p *published) outageGrace() *controlplanev1.OutageGrace {
+	grace := p.config.Allocation.OutageGrace
+	if grace == 0 {
+		return nil
+	}
+	return &controlplanev1.OutageGrace{Duration: durationpb.New(grace), SharedUpstreams: slices.Sorted(maps.Keys(p.shared))}
 }
 
 // usable reports whether a worker may send requests through a proxy.

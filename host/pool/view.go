@@ -53,7 +53,7 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 	valid := now.Add(have.times.Validity)
 	v := &view{validMs: valid.UnixMilli(), validity: have.times.Validity, snapshot: &controlplanev1.WorkerSnapshot{
 		OwnershipEpoch: epoch, ClusterId: have.config.Cluster.ID,
-		GeneratedAt: timestamppb.New(now), ValidUntil: timestamppb.New(valid),
+		GeneratedAt: timestamppb.New(now), ValidUntil: timestamppb.New(valid), OutageGrace: have.outageGrace(),
 	}}
 	draining := map[string]bool{}
 	for _, t := range c.drains.Tickets {

@@ -40,7 +40,8 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 		if !req.AcceptBans {
 			omitBans(v.snapshot)
 		}
-		if last == nil || v.pending || !bytes.Equal(last.Checksum, v.snapshot.Checksum) || !time.Now().Before(refresh) {
+		changed := last == nil || !bytes.Equal(last.Checksum, v.snapshot.Checksum) || !proto.Equal(last.OutageGrace, v.snapshot.OutageGrace)
+		if changed || v.pending || !time.Now().Before(refresh) {
 			refresh = time.Now().Add(refreshAfter(v.validity))
 			if err := p.issue(ctx, req.WorkerId, req.SessionId, stream, v); err != nil {
 				return err

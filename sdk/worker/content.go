@@ -22,6 +22,7 @@ type content struct {
 	version, epoch uint64
 	generated      time.Time     // by the host's clock: only the start of what follows
 	validity       time.Duration // from then on
+	grace          *controlplanev1.OutageGrace
 
 	routings    []*controlplanev1.Routing
 	proxies     map[string]*controlplanev1.Proxy
@@ -40,6 +41,7 @@ type frame interface {
 	GetGeneratedAt() *timestamppb.Timestamp
 	GetValidUntil() *timestamppb.Timestamp
 	GetClusterId() string
+	GetOutageGrace() *controlplanev1.OutageGrace
 }
 
 // head reads what frames have in common.
@@ -50,7 +52,7 @@ func head(f frame, cluster string) (*content, error) {
 	if f.GetVersion() == 0 {
 		return nil, errors.New("version must be at least 1")
 	}
-	c := &content{version: f.GetVersion(), epoch: f.GetOwnershipEpoch()}
+	c := &content{version: f.GetVersion(), epoch: f.GetOwnershipEpoch(), grace: f.GetOutageGrace()}
 	if err := f.GetGeneratedAt().CheckValid(); err != nil {
 		return nil, fmt.Errorf("generated_at: %w", err)
 	}

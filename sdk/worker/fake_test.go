@@ -80,6 +80,7 @@ type plane struct {
 	stamp  func() time.Time // the host's clock
 
 	safety *durationpb.Duration // what it says of the margin; nil = nothing
+	grace  *controlplanev1.OutageGrace
 }
 
 func newPlane() *plane {
@@ -152,7 +153,7 @@ func (p *plane) build() *controlplanev1.WorkerSnapshot {
 	now := p.stamp()
 	s := &controlplanev1.WorkerSnapshot{
 		Version: p.version, OwnershipEpoch: p.epoch, ClusterId: cluster, GeneratedAt: timestamppb.New(now), ValidUntil: timestamppb.New(now.Add(validity)),
-		Routings: p.routings, Proxies: p.proxies, Credentials: p.credentials,
+		Routings: p.routings, Proxies: p.proxies, Credentials: p.credentials, OutageGrace: p.grace,
 	}
 	s = proto.CloneOf(s)
 	sum := digest.OfSnapshot(s)
@@ -216,7 +217,7 @@ func (s *server) WatchSnapshots(r *controlplanev1.WatchSnapshotsRequest, stream 
 func difference(a, b *controlplanev1.WorkerSnapshot) *controlplanev1.SnapshotDelta {
 	d := &controlplanev1.SnapshotDelta{
 		BaseVersion: a.Version, Version: b.Version, OwnershipEpoch: b.OwnershipEpoch, GeneratedAt: b.GeneratedAt, ValidUntil: b.ValidUntil,
-		Checksum: b.Checksum, ClusterId: b.ClusterId,
+		Checksum: b.Checksum, ClusterId: b.ClusterId, OutageGrace: b.OutageGrace,
 	}
 	if !slices.EqualFunc(a.Routings, b.Routings, func(x, y *controlplanev1.Routing) bool { return proto.Equal(x, y) }) {
 		d.Routings, d.RoutingsChanged = b.Routings, true

@@ -175,8 +175,14 @@ func (w *Worker) PickProxy(r *Routing, id string) (Lease, error) {
 func (w *Worker) current(r *Routing) (*View, *Routing, int64, error) {
 	v := w.view.Load()
 	now := w.now()
-	if v == nil || now >= v.until {
+	if v == nil {
 		return nil, nil, 0, ErrNoView
+	}
+	if now >= v.until {
+		if r = v.byName[r.Name]; r == nil || r.inGrace == nil || now >= v.graceUntil {
+			return nil, nil, 0, ErrNoView
+		}
+		return v, r.inGrace, now, nil
 	}
 	if r.view != v {
 		if r = v.byName[r.Name]; r == nil {

@@ -28,13 +28,14 @@ const never = int64(math.MaxInt64)
 // what changes with each request is on the slots, which outlive it. Instants in it are
 // nanoseconds of the worker's monotonic clock.
 type View struct {
-	content  *content
-	received int64
-	until    int64
-	routings []*Routing
-	byName   map[string]*Routing
-	proxies  map[string]*Proxy
-	skipped  []error
+	content    *content
+	received   int64
+	until      int64
+	graceUntil int64 // end of the outage grace period; 0 = there is none
+	routings   []*Routing
+	byName     map[string]*Routing
+	proxies    map[string]*Proxy
+	skipped    []error
 }
 
 // Version is the snapshot's.
@@ -90,6 +91,8 @@ type Routing struct {
 	hash    *donav1.HashPolicy // what a key is made of; nil = the plan has no keys
 
 	healthy, suspect tier // SUSPECT proxies are used only when no other can be
+
+	inGrace *Routing // replaces it during the outage grace period; nil = requests are rejected
 }
 
 // tier is what a pick may choose from.
@@ -200,7 +203,7 @@ func (w *Worker) compile(c *content, received int64) (*View, error) {
 		r.view = v
 		v.routings, v.byName[r.Name] = append(v.routings, r), r
 	}
-	return v, nil
+	return v, v.compileGrace()
 }
 
 // errSkip leaves out one proxy.

@@ -135,7 +135,9 @@ func (w *Worker) watchState(ctx context.Context) {
 		state, next := w.stateAt(now)
 		if state != last {
 			w.config.Log.Info("worker state changed", "state", state, "was", last)
-			if last == Serving && state > Serving {
+			if last == Serving && w.InGrace() {
+				w.config.Log.Warn("snapshot expired; using only shared upstreams until a host and its store are available", "limit", w.held().grace.GetDuration().AsDuration())
+			} else if last == Serving && state > Serving {
 				w.config.Log.Warn("snapshot expired; rejecting new requests until a host and its store are available")
 			}
 			last = state

@@ -340,6 +340,7 @@ func (p *parser) allocation(v strict.Value) {
 		"snapshotValidity": func(v strict.Value) { v.Duration(&a.SnapshotValidity, Least, Most) },
 		"sessionTTL":       func(v strict.Value) { v.Duration(&a.SessionTTL, Least, Most) },
 		"maxStaleAge":      func(v strict.Value) { v.Duration(&a.MaxStaleAge, Least, Most) },
+		"outageGrace":      func(v strict.Value) { v.Duration(&a.OutageGrace, 0, Most) },
 	})
 	if a.MaxStaleAge < a.SnapshotValidity {
 		v.Refuse("maxStaleAge (%s) must be at least snapshotValidity (%s)",

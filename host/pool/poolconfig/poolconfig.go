@@ -212,6 +212,7 @@ type Allocation struct {
 	SnapshotValidity time.Duration
 	SessionTTL       time.Duration
 	MaxStaleAge      time.Duration // that a worker serves without a valid snapshot
+	OutageGrace      time.Duration // how long shared upstreams stay in use after a snapshot expires
 }
 
 // Upstream returns the upstream of a name.

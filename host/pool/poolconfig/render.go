@@ -25,6 +25,7 @@ func (c *Config) Render() string {
 		SnapshotValidity: unless(c.Allocation.SnapshotValidity, DefaultSnapshotValidity),
 		SessionTTL:       unless(c.Allocation.SessionTTL, DefaultSessionTTL),
 		MaxStaleAge:      unless(c.Allocation.MaxStaleAge, DefaultMaxStaleAge),
+		OutageGrace:      unless(c.Allocation.OutageGrace, 0),
 	}
 	if c.Allocation.SafetyMargin != DefaultSafetyMargin {
 		a.SafetyMargin = strict.Short(c.Allocation.SafetyMargin)
@@ -163,6 +164,7 @@ type allocationDoc struct {
 	SnapshotValidity string `yaml:"snapshotValidity,omitempty"`
 	SessionTTL       string `yaml:"sessionTTL,omitempty"`
 	MaxStaleAge      string `yaml:"maxStaleAge,omitempty"`
+	OutageGrace      string `yaml:"outageGrace,omitempty"`
 }
 
 func upstreamDocOf(u Upstream) upstreamDoc {

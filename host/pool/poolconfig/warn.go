@@ -43,6 +43,9 @@ func (c *Config) Warnings() (warnings []string) {
 			warn(key+".source.proxies", "is empty: proxies of %s come from imports only", u.Name)
 		}
 	}
+	if c.Allocation.OutageGrace > 0 && !slices.ContainsFunc(c.Upstreams, func(u Upstream) bool { return u.Shared }) {
+		warn("allocation.outageGrace", "has no effect, because no upstream is shared")
+	}
 	return append(warnings, c.routingWarnings()...)
 }
 

@@ -352,7 +352,7 @@ func (x Stickiness_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Stickiness_Mode.Descriptor instead.
 func (Stickiness_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{10, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type Proxy_Protocol int32
@@ -404,7 +404,7 @@ func (x Proxy_Protocol) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Proxy_Protocol.Descriptor instead.
 func (Proxy_Protocol) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // The conclusion of the worker's outlier detection.
@@ -463,7 +463,7 @@ func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Verdict.Descriptor instead.
 func (Outcome_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type Outcome_Stage int32
@@ -518,7 +518,7 @@ func (x Outcome_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Stage.Descriptor instead.
 func (Outcome_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20, 1}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 1}
 }
 
 type HealthObservation_Result int32
@@ -570,7 +570,7 @@ func (x HealthObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HealthObservation_Result.Descriptor instead.
 func (HealthObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{30, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type ProxyStatus_State int32
@@ -634,7 +634,7 @@ func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ProxyStatus_State.Descriptor instead.
 func (ProxyStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type UpdateProxyRequest_Action int32
@@ -686,7 +686,7 @@ func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateProxyRequest_Action.Descriptor instead.
 func (UpdateProxyRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type DrainTicket_State int32
@@ -741,7 +741,7 @@ func (x DrainTicket_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DrainTicket_State.Descriptor instead.
 func (DrainTicket_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type RegisterWorkerRequest struct {
@@ -1129,7 +1129,8 @@ type WorkerSnapshot struct {
 	Proxies        []*Proxy               `protobuf:"bytes,6,rep,name=proxies,proto3" json:"proxies,omitempty"`         // owned by this worker, or in a shared upstream
 	Credentials    []*Credential          `protobuf:"bytes,7,rep,name=credentials,proto3" json:"credentials,omitempty"` // one per (secret_ref, credential_version)
 	Checksum       []byte                 `protobuf:"bytes,8,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	ClusterId      string                 `protobuf:"bytes,9,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // a worker in a different cluster rejects the snapshot
+	ClusterId      string                 `protobuf:"bytes,9,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`        // a worker in a different cluster rejects the snapshot
+	OutageGrace    *OutageGrace           `protobuf:"bytes,10,opt,name=outage_grace,json=outageGrace,proto3" json:"outage_grace,omitempty"` // absent = no proxy is used after valid_until
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1227,6 +1228,67 @@ func (x *WorkerSnapshot) GetClusterId() string {
 	return ""
 }
 
+func (x *WorkerSnapshot) GetOutageGrace() *OutageGrace {
+	if x != nil {
+		return x.OutageGrace
+	}
+	return nil
+}
+
+// Lets a worker keep using the proxies of shared upstreams after its snapshot has expired.
+// Like valid_until, it is not covered by the checksum, so a worker may ignore it.
+type OutageGrace struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Duration        *durationpb.Duration   `protobuf:"bytes,1,opt,name=duration,proto3" json:"duration,omitempty"` // from valid_until
+	SharedUpstreams []string               `protobuf:"bytes,2,rep,name=shared_upstreams,json=sharedUpstreams,proto3" json:"shared_upstreams,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *OutageGrace) Reset() {
+	*x = OutageGrace{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutageGrace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutageGrace) ProtoMessage() {}
+
+func (x *OutageGrace) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutageGrace.ProtoReflect.Descriptor instead.
+func (*OutageGrace) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *OutageGrace) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
+func (x *OutageGrace) GetSharedUpstreams() []string {
+	if x != nil {
+		return x.SharedUpstreams
+	}
+	return nil
+}
+
 // A delta applies only to base_version, and only if the result matches checksum.
 // Otherwise the worker discards it and requests a full snapshot by calling
 // WatchSnapshots with last_version 0.
@@ -1245,13 +1307,14 @@ type SnapshotDelta struct {
 	RemovedCredentials []*CredentialRef       `protobuf:"bytes,11,rep,name=removed_credentials,json=removedCredentials,proto3" json:"removed_credentials,omitempty"`
 	Checksum           []byte                 `protobuf:"bytes,12,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	ClusterId          string                 `protobuf:"bytes,13,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	OutageGrace        *OutageGrace           `protobuf:"bytes,14,opt,name=outage_grace,json=outageGrace,proto3" json:"outage_grace,omitempty"` // in every delta, changed or not
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SnapshotDelta) Reset() {
 	*x = SnapshotDelta{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[5]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1326,7 @@ func (x *SnapshotDelta) String() string {
 func (*SnapshotDelta) ProtoMessage() {}
 
 func (x *SnapshotDelta) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[5]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1339,7 @@ func (x *SnapshotDelta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotDelta.ProtoReflect.Descriptor instead.
 func (*SnapshotDelta) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{5}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SnapshotDelta) GetBaseVersion() uint64 {
@@ -1370,6 +1433,13 @@ func (x *SnapshotDelta) GetClusterId() string {
 	return ""
 }
 
+func (x *SnapshotDelta) GetOutageGrace() *OutageGrace {
+	if x != nil {
+		return x.OutageGrace
+	}
+	return nil
+}
+
 type Routing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1391,7 +1461,7 @@ type Routing struct {
 
 func (x *Routing) Reset() {
 	*x = Routing{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[6]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1403,7 +1473,7 @@ func (x *Routing) String() string {
 func (*Routing) ProtoMessage() {}
 
 func (x *Routing) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[6]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1416,7 +1486,7 @@ func (x *Routing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Routing.ProtoReflect.Descriptor instead.
 func (*Routing) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{6}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Routing) GetName() string {
@@ -1515,7 +1585,7 @@ type RoutingMatch struct {
 
 func (x *RoutingMatch) Reset() {
 	*x = RoutingMatch{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[7]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1597,7 @@ func (x *RoutingMatch) String() string {
 func (*RoutingMatch) ProtoMessage() {}
 
 func (x *RoutingMatch) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[7]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1610,7 @@ func (x *RoutingMatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingMatch.ProtoReflect.Descriptor instead.
 func (*RoutingMatch) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{7}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RoutingMatch) GetHosts() []string {
@@ -1582,7 +1652,7 @@ type UpstreamRef struct {
 
 func (x *UpstreamRef) Reset() {
 	*x = UpstreamRef{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1664,7 @@ func (x *UpstreamRef) String() string {
 func (*UpstreamRef) ProtoMessage() {}
 
 func (x *UpstreamRef) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1677,7 @@ func (x *UpstreamRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRef.ProtoReflect.Descriptor instead.
 func (*UpstreamRef) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{8}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpstreamRef) GetName() string {
@@ -1645,7 +1715,7 @@ type TargetPolicy struct {
 
 func (x *TargetPolicy) Reset() {
 	*x = TargetPolicy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1727,7 @@ func (x *TargetPolicy) String() string {
 func (*TargetPolicy) ProtoMessage() {}
 
 func (x *TargetPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1740,7 @@ func (x *TargetPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetPolicy.ProtoReflect.Descriptor instead.
 func (*TargetPolicy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{9}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TargetPolicy) GetAllowHosts() []string {
@@ -1726,7 +1796,7 @@ type Stickiness struct {
 
 func (x *Stickiness) Reset() {
 	*x = Stickiness{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +1808,7 @@ func (x *Stickiness) String() string {
 func (*Stickiness) ProtoMessage() {}
 
 func (x *Stickiness) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +1821,7 @@ func (x *Stickiness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stickiness.ProtoReflect.Descriptor instead.
 func (*Stickiness) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{10}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Stickiness) GetMode() Stickiness_Mode {
@@ -1797,7 +1867,7 @@ type Proxy struct {
 
 func (x *Proxy) Reset() {
 	*x = Proxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +1879,7 @@ func (x *Proxy) String() string {
 func (*Proxy) ProtoMessage() {}
 
 func (x *Proxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +1892,7 @@ func (x *Proxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proxy.ProtoReflect.Descriptor instead.
 func (*Proxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Proxy) GetProxyId() string {
@@ -1933,7 +2003,7 @@ type CredentialRef struct {
 
 func (x *CredentialRef) Reset() {
 	*x = CredentialRef{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2015,7 @@ func (x *CredentialRef) String() string {
 func (*CredentialRef) ProtoMessage() {}
 
 func (x *CredentialRef) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2028,7 @@ func (x *CredentialRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRef.ProtoReflect.Descriptor instead.
 func (*CredentialRef) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CredentialRef) GetSecretRef() string {
@@ -1989,7 +2059,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2071,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2084,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{13}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Credential) GetSecretRef() string {
@@ -2060,7 +2130,7 @@ type AcknowledgeSnapshotRequest struct {
 
 func (x *AcknowledgeSnapshotRequest) Reset() {
 	*x = AcknowledgeSnapshotRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2142,7 @@ func (x *AcknowledgeSnapshotRequest) String() string {
 func (*AcknowledgeSnapshotRequest) ProtoMessage() {}
 
 func (x *AcknowledgeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2155,7 @@ func (x *AcknowledgeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{14}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AcknowledgeSnapshotRequest) GetWorkerId() string {
@@ -2145,7 +2215,7 @@ type AcknowledgeSnapshotResponse struct {
 
 func (x *AcknowledgeSnapshotResponse) Reset() {
 	*x = AcknowledgeSnapshotResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2227,7 @@ func (x *AcknowledgeSnapshotResponse) String() string {
 func (*AcknowledgeSnapshotResponse) ProtoMessage() {}
 
 func (x *AcknowledgeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2240,7 @@ func (x *AcknowledgeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{15}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{16}
 }
 
 type ReportRuntimeRequest struct {
@@ -2189,7 +2259,7 @@ type ReportRuntimeRequest struct {
 
 func (x *ReportRuntimeRequest) Reset() {
 	*x = ReportRuntimeRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2271,7 @@ func (x *ReportRuntimeRequest) String() string {
 func (*ReportRuntimeRequest) ProtoMessage() {}
 
 func (x *ReportRuntimeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2284,7 @@ func (x *ReportRuntimeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRuntimeRequest.ProtoReflect.Descriptor instead.
 func (*ReportRuntimeRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{16}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportRuntimeRequest) GetWorkerId() string {
@@ -2285,7 +2355,7 @@ type RuntimeCounter struct {
 
 func (x *RuntimeCounter) Reset() {
 	*x = RuntimeCounter{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2367,7 @@ func (x *RuntimeCounter) String() string {
 func (*RuntimeCounter) ProtoMessage() {}
 
 func (x *RuntimeCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2380,7 @@ func (x *RuntimeCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuntimeCounter.ProtoReflect.Descriptor instead.
 func (*RuntimeCounter) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{17}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RuntimeCounter) GetProxyId() string {
@@ -2355,7 +2425,7 @@ type ReportRuntimeResponse struct {
 
 func (x *ReportRuntimeResponse) Reset() {
 	*x = ReportRuntimeResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2367,7 +2437,7 @@ func (x *ReportRuntimeResponse) String() string {
 func (*ReportRuntimeResponse) ProtoMessage() {}
 
 func (x *ReportRuntimeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2380,7 +2450,7 @@ func (x *ReportRuntimeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRuntimeResponse.ProtoReflect.Descriptor instead.
 func (*ReportRuntimeResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{18}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReportRuntimeResponse) GetAcceptedSequence() uint64 {
@@ -2423,7 +2493,7 @@ type OutcomeBatch struct {
 
 func (x *OutcomeBatch) Reset() {
 	*x = OutcomeBatch{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2505,7 @@ func (x *OutcomeBatch) String() string {
 func (*OutcomeBatch) ProtoMessage() {}
 
 func (x *OutcomeBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2518,7 @@ func (x *OutcomeBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeBatch.ProtoReflect.Descriptor instead.
 func (*OutcomeBatch) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{19}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *OutcomeBatch) GetWorkerId() string {
@@ -2498,7 +2568,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2510,7 +2580,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2523,7 +2593,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Outcome) GetProxyId() string {
@@ -2612,7 +2682,7 @@ type ReportOutcomesResponse struct {
 
 func (x *ReportOutcomesResponse) Reset() {
 	*x = ReportOutcomesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +2694,7 @@ func (x *ReportOutcomesResponse) String() string {
 func (*ReportOutcomesResponse) ProtoMessage() {}
 
 func (x *ReportOutcomesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +2707,7 @@ func (x *ReportOutcomesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportOutcomesResponse.ProtoReflect.Descriptor instead.
 func (*ReportOutcomesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReportOutcomesResponse) GetAcceptedSequence() uint64 {
@@ -2660,7 +2730,7 @@ type AcknowledgeDrainRequest struct {
 
 func (x *AcknowledgeDrainRequest) Reset() {
 	*x = AcknowledgeDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2672,7 +2742,7 @@ func (x *AcknowledgeDrainRequest) String() string {
 func (*AcknowledgeDrainRequest) ProtoMessage() {}
 
 func (x *AcknowledgeDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2685,7 +2755,7 @@ func (x *AcknowledgeDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeDrainRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AcknowledgeDrainRequest) GetWorkerId() string {
@@ -2731,7 +2801,7 @@ type AcknowledgeDrainResponse struct {
 
 func (x *AcknowledgeDrainResponse) Reset() {
 	*x = AcknowledgeDrainResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2813,7 @@ func (x *AcknowledgeDrainResponse) String() string {
 func (*AcknowledgeDrainResponse) ProtoMessage() {}
 
 func (x *AcknowledgeDrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2826,7 @@ func (x *AcknowledgeDrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeDrainResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeDrainResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{23}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{24}
 }
 
 type RegisterCheckerRequest struct {
@@ -2773,7 +2843,7 @@ type RegisterCheckerRequest struct {
 
 func (x *RegisterCheckerRequest) Reset() {
 	*x = RegisterCheckerRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2855,7 @@ func (x *RegisterCheckerRequest) String() string {
 func (*RegisterCheckerRequest) ProtoMessage() {}
 
 func (x *RegisterCheckerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2868,7 @@ func (x *RegisterCheckerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterCheckerRequest.ProtoReflect.Descriptor instead.
 func (*RegisterCheckerRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{24}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RegisterCheckerRequest) GetCheckerId() string {
@@ -2853,7 +2923,7 @@ type ProbePlugin struct {
 
 func (x *ProbePlugin) Reset() {
 	*x = ProbePlugin{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +2935,7 @@ func (x *ProbePlugin) String() string {
 func (*ProbePlugin) ProtoMessage() {}
 
 func (x *ProbePlugin) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +2948,7 @@ func (x *ProbePlugin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePlugin.ProtoReflect.Descriptor instead.
 func (*ProbePlugin) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{25}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ProbePlugin) GetName() string {
@@ -2905,7 +2975,7 @@ type RegisterCheckerResponse struct {
 
 func (x *RegisterCheckerResponse) Reset() {
 	*x = RegisterCheckerResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +2987,7 @@ func (x *RegisterCheckerResponse) String() string {
 func (*RegisterCheckerResponse) ProtoMessage() {}
 
 func (x *RegisterCheckerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3000,7 @@ func (x *RegisterCheckerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterCheckerResponse.ProtoReflect.Descriptor instead.
 func (*RegisterCheckerResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{26}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RegisterCheckerResponse) GetProtocolVersion() uint32 {
@@ -2959,7 +3029,7 @@ type StreamCheckTasksRequest struct {
 
 func (x *StreamCheckTasksRequest) Reset() {
 	*x = StreamCheckTasksRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2971,7 +3041,7 @@ func (x *StreamCheckTasksRequest) String() string {
 func (*StreamCheckTasksRequest) ProtoMessage() {}
 
 func (x *StreamCheckTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2984,7 +3054,7 @@ func (x *StreamCheckTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamCheckTasksRequest.ProtoReflect.Descriptor instead.
 func (*StreamCheckTasksRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{27}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StreamCheckTasksRequest) GetCheckerId() string {
@@ -3042,7 +3112,7 @@ type CheckTask struct {
 
 func (x *CheckTask) Reset() {
 	*x = CheckTask{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3054,7 +3124,7 @@ func (x *CheckTask) String() string {
 func (*CheckTask) ProtoMessage() {}
 
 func (x *CheckTask) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3067,7 +3137,7 @@ func (x *CheckTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTask.ProtoReflect.Descriptor instead.
 func (*CheckTask) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{28}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CheckTask) GetTaskId() string {
@@ -3199,7 +3269,7 @@ type ReportObservationsRequest struct {
 
 func (x *ReportObservationsRequest) Reset() {
 	*x = ReportObservationsRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3281,7 @@ func (x *ReportObservationsRequest) String() string {
 func (*ReportObservationsRequest) ProtoMessage() {}
 
 func (x *ReportObservationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3294,7 @@ func (x *ReportObservationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportObservationsRequest.ProtoReflect.Descriptor instead.
 func (*ReportObservationsRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{29}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReportObservationsRequest) GetCheckerId() string {
@@ -3263,7 +3333,7 @@ type HealthObservation struct {
 
 func (x *HealthObservation) Reset() {
 	*x = HealthObservation{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3345,7 @@ func (x *HealthObservation) String() string {
 func (*HealthObservation) ProtoMessage() {}
 
 func (x *HealthObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3358,7 @@ func (x *HealthObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthObservation.ProtoReflect.Descriptor instead.
 func (*HealthObservation) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{30}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HealthObservation) GetTaskId() string {
@@ -3398,7 +3468,7 @@ type ReportObservationsResponse struct {
 
 func (x *ReportObservationsResponse) Reset() {
 	*x = ReportObservationsResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3480,7 @@ func (x *ReportObservationsResponse) String() string {
 func (*ReportObservationsResponse) ProtoMessage() {}
 
 func (x *ReportObservationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3493,7 @@ func (x *ReportObservationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportObservationsResponse.ProtoReflect.Descriptor instead.
 func (*ReportObservationsResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReportObservationsResponse) GetReceipts() []*ObservationReceipt {
@@ -3444,7 +3514,7 @@ type ObservationReceipt struct {
 
 func (x *ObservationReceipt) Reset() {
 	*x = ObservationReceipt{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3526,7 @@ func (x *ObservationReceipt) String() string {
 func (*ObservationReceipt) ProtoMessage() {}
 
 func (x *ObservationReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3539,7 @@ func (x *ObservationReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObservationReceipt.ProtoReflect.Descriptor instead.
 func (*ObservationReceipt) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ObservationReceipt) GetTaskId() string {
@@ -3504,7 +3574,7 @@ type PublishConfigRequest struct {
 
 func (x *PublishConfigRequest) Reset() {
 	*x = PublishConfigRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3516,7 +3586,7 @@ func (x *PublishConfigRequest) String() string {
 func (*PublishConfigRequest) ProtoMessage() {}
 
 func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3529,7 +3599,7 @@ func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigRequest.ProtoReflect.Descriptor instead.
 func (*PublishConfigRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{33}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PublishConfigRequest) GetYaml() string {
@@ -3563,7 +3633,7 @@ type PublishConfigResponse struct {
 
 func (x *PublishConfigResponse) Reset() {
 	*x = PublishConfigResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3575,7 +3645,7 @@ func (x *PublishConfigResponse) String() string {
 func (*PublishConfigResponse) ProtoMessage() {}
 
 func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3588,7 +3658,7 @@ func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigResponse.ProtoReflect.Descriptor instead.
 func (*PublishConfigResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{34}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PublishConfigResponse) GetRevision() uint64 {
@@ -3613,7 +3683,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3625,7 +3695,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3638,7 +3708,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{35}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{36}
 }
 
 type GetConfigResponse struct {
@@ -3651,7 +3721,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3733,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3746,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{36}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetConfigResponse) GetRevision() uint64 {
@@ -3702,7 +3772,7 @@ type PoolRevision struct {
 
 func (x *PoolRevision) Reset() {
 	*x = PoolRevision{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +3784,7 @@ func (x *PoolRevision) String() string {
 func (*PoolRevision) ProtoMessage() {}
 
 func (x *PoolRevision) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +3797,7 @@ func (x *PoolRevision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRevision.ProtoReflect.Descriptor instead.
 func (*PoolRevision) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{37}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PoolRevision) GetRevision() uint64 {
@@ -3747,7 +3817,7 @@ type SetUpstreamEnabledRequest struct {
 
 func (x *SetUpstreamEnabledRequest) Reset() {
 	*x = SetUpstreamEnabledRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +3829,7 @@ func (x *SetUpstreamEnabledRequest) String() string {
 func (*SetUpstreamEnabledRequest) ProtoMessage() {}
 
 func (x *SetUpstreamEnabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3842,7 @@ func (x *SetUpstreamEnabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUpstreamEnabledRequest.ProtoReflect.Descriptor instead.
 func (*SetUpstreamEnabledRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{38}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetUpstreamEnabledRequest) GetUpstream() string {
@@ -3803,7 +3873,7 @@ type SetRoutingRequest struct {
 
 func (x *SetRoutingRequest) Reset() {
 	*x = SetRoutingRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +3885,7 @@ func (x *SetRoutingRequest) String() string {
 func (*SetRoutingRequest) ProtoMessage() {}
 
 func (x *SetRoutingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +3898,7 @@ func (x *SetRoutingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoutingRequest.ProtoReflect.Descriptor instead.
 func (*SetRoutingRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{39}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetRoutingRequest) GetRouting() string {
@@ -3884,7 +3954,7 @@ type ImportProxiesRequest struct {
 
 func (x *ImportProxiesRequest) Reset() {
 	*x = ImportProxiesRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +3966,7 @@ func (x *ImportProxiesRequest) String() string {
 func (*ImportProxiesRequest) ProtoMessage() {}
 
 func (x *ImportProxiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +3979,7 @@ func (x *ImportProxiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportProxiesRequest.ProtoReflect.Descriptor instead.
 func (*ImportProxiesRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{40}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ImportProxiesRequest) GetUpstream() string {
@@ -3945,7 +4015,7 @@ type ImportProxiesResponse struct {
 
 func (x *ImportProxiesResponse) Reset() {
 	*x = ImportProxiesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3957,7 +4027,7 @@ func (x *ImportProxiesResponse) String() string {
 func (*ImportProxiesResponse) ProtoMessage() {}
 
 func (x *ImportProxiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3970,7 +4040,7 @@ func (x *ImportProxiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportProxiesResponse.ProtoReflect.Descriptor instead.
 func (*ImportProxiesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{41}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ImportProxiesResponse) GetAdded() uint32 {
@@ -4014,7 +4084,7 @@ type ListProxiesRequest struct {
 
 func (x *ListProxiesRequest) Reset() {
 	*x = ListProxiesRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4096,7 @@ func (x *ListProxiesRequest) String() string {
 func (*ListProxiesRequest) ProtoMessage() {}
 
 func (x *ListProxiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4109,7 @@ func (x *ListProxiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProxiesRequest.ProtoReflect.Descriptor instead.
 func (*ListProxiesRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{42}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListProxiesRequest) GetUpstream() string {
@@ -4088,7 +4158,7 @@ type ListProxiesResponse struct {
 
 func (x *ListProxiesResponse) Reset() {
 	*x = ListProxiesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4170,7 @@ func (x *ListProxiesResponse) String() string {
 func (*ListProxiesResponse) ProtoMessage() {}
 
 func (x *ListProxiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4183,7 @@ func (x *ListProxiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProxiesResponse.ProtoReflect.Descriptor instead.
 func (*ListProxiesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{43}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListProxiesResponse) GetProxies() []*ProxyStatus {
@@ -4153,7 +4223,7 @@ type ProxyStatus struct {
 
 func (x *ProxyStatus) Reset() {
 	*x = ProxyStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4235,7 @@ func (x *ProxyStatus) String() string {
 func (*ProxyStatus) ProtoMessage() {}
 
 func (x *ProxyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4248,7 @@ func (x *ProxyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyStatus.ProtoReflect.Descriptor instead.
 func (*ProxyStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ProxyStatus) GetProxy() *Proxy {
@@ -4247,7 +4317,7 @@ type UpdateProxyRequest struct {
 
 func (x *UpdateProxyRequest) Reset() {
 	*x = UpdateProxyRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4329,7 @@ func (x *UpdateProxyRequest) String() string {
 func (*UpdateProxyRequest) ProtoMessage() {}
 
 func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4342,7 @@ func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateProxyRequest.ProtoReflect.Descriptor instead.
 func (*UpdateProxyRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateProxyRequest) GetProxyId() string {
@@ -4297,7 +4367,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4379,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4392,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
 }
 
 type ListWorkersResponse struct {
@@ -4334,7 +4404,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4346,7 +4416,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4359,7 +4429,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*WorkerStatus {
@@ -4387,7 +4457,7 @@ type WorkerStatus struct {
 
 func (x *WorkerStatus) Reset() {
 	*x = WorkerStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4469,7 @@ func (x *WorkerStatus) String() string {
 func (*WorkerStatus) ProtoMessage() {}
 
 func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4482,7 @@ func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerStatus.ProtoReflect.Descriptor instead.
 func (*WorkerStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *WorkerStatus) GetWorkerId() string {
@@ -4495,7 +4565,7 @@ type BeginDrainRequest struct {
 
 func (x *BeginDrainRequest) Reset() {
 	*x = BeginDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4507,7 +4577,7 @@ func (x *BeginDrainRequest) String() string {
 func (*BeginDrainRequest) ProtoMessage() {}
 
 func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4520,7 +4590,7 @@ func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginDrainRequest.ProtoReflect.Descriptor instead.
 func (*BeginDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *BeginDrainRequest) GetProxyId() string {
@@ -4550,7 +4620,7 @@ type DrainTicket struct {
 
 func (x *DrainTicket) Reset() {
 	*x = DrainTicket{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4562,7 +4632,7 @@ func (x *DrainTicket) String() string {
 func (*DrainTicket) ProtoMessage() {}
 
 func (x *DrainTicket) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +4645,7 @@ func (x *DrainTicket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTicket.ProtoReflect.Descriptor instead.
 func (*DrainTicket) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainTicket) GetProxyId() string {
@@ -4628,7 +4698,7 @@ type ExtractRequest struct {
 
 func (x *ExtractRequest) Reset() {
 	*x = ExtractRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4640,7 +4710,7 @@ func (x *ExtractRequest) String() string {
 func (*ExtractRequest) ProtoMessage() {}
 
 func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4653,7 +4723,7 @@ func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractRequest.ProtoReflect.Descriptor instead.
 func (*ExtractRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ExtractRequest) GetIdempotencyKey() string {
@@ -4717,7 +4787,7 @@ type ExtractResponse struct {
 
 func (x *ExtractResponse) Reset() {
 	*x = ExtractResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4729,7 +4799,7 @@ func (x *ExtractResponse) String() string {
 func (*ExtractResponse) ProtoMessage() {}
 
 func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4742,7 +4812,7 @@ func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractResponse.ProtoReflect.Descriptor instead.
 func (*ExtractResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ExtractResponse) GetExtractionId() string {
@@ -4783,7 +4853,7 @@ type ExtractedProxy struct {
 
 func (x *ExtractedProxy) Reset() {
 	*x = ExtractedProxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4865,7 @@ func (x *ExtractedProxy) String() string {
 func (*ExtractedProxy) ProtoMessage() {}
 
 func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4878,7 @@ func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractedProxy.ProtoReflect.Descriptor instead.
 func (*ExtractedProxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ExtractedProxy) GetProxy() *Proxy {
@@ -4833,7 +4903,7 @@ type GetAvailabilityRequest struct {
 
 func (x *GetAvailabilityRequest) Reset() {
 	*x = GetAvailabilityRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4845,7 +4915,7 @@ func (x *GetAvailabilityRequest) String() string {
 func (*GetAvailabilityRequest) ProtoMessage() {}
 
 func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4858,7 +4928,7 @@ func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityRequest.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
 }
 
 type GetAvailabilityResponse struct {
@@ -4870,7 +4940,7 @@ type GetAvailabilityResponse struct {
 
 func (x *GetAvailabilityResponse) Reset() {
 	*x = GetAvailabilityResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +4952,7 @@ func (x *GetAvailabilityResponse) String() string {
 func (*GetAvailabilityResponse) ProtoMessage() {}
 
 func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +4965,7 @@ func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityResponse.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetAvailabilityResponse) GetUpstreams() []*UpstreamAvailability {
@@ -4920,7 +4990,7 @@ type UpstreamAvailability struct {
 
 func (x *UpstreamAvailability) Reset() {
 	*x = UpstreamAvailability{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4932,7 +5002,7 @@ func (x *UpstreamAvailability) String() string {
 func (*UpstreamAvailability) ProtoMessage() {}
 
 func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4945,7 +5015,7 @@ func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamAvailability.ProtoReflect.Descriptor instead.
 func (*UpstreamAvailability) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UpstreamAvailability) GetUpstream() string {
@@ -5011,7 +5081,7 @@ type SourceStatus struct {
 
 func (x *SourceStatus) Reset() {
 	*x = SourceStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5093,7 @@ func (x *SourceStatus) String() string {
 func (*SourceStatus) ProtoMessage() {}
 
 func (x *SourceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5106,7 @@ func (x *SourceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceStatus.ProtoReflect.Descriptor instead.
 func (*SourceStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SourceStatus) GetReadAt() *timestamppb.Timestamp {
@@ -5114,7 +5184,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x0eSnapshotUpdate\x125\n" +
 	"\x04full\x18\x01 \x01(\v2\x1f.controlplane.v1.WorkerSnapshotH\x00R\x04full\x126\n" +
 	"\x05delta\x18\x02 \x01(\v2\x1e.controlplane.v1.SnapshotDeltaH\x00R\x05deltaB\b\n" +
-	"\x06update\"\xb1\x03\n" +
+	"\x06update\"\xf2\x03\n" +
 	"\x0eWorkerSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fownership_epoch\x18\x02 \x01(\x04R\x0eownershipEpoch\x12=\n" +
@@ -5126,7 +5196,12 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vcredentials\x18\a \x03(\v2\x1b.controlplane.v1.CredentialR\vcredentials\x12\x1a\n" +
 	"\bchecksum\x18\b \x01(\fR\bchecksum\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\t \x01(\tR\tclusterId\"\x95\x05\n" +
+	"cluster_id\x18\t \x01(\tR\tclusterId\x12?\n" +
+	"\foutage_grace\x18\n" +
+	" \x01(\v2\x1c.controlplane.v1.OutageGraceR\voutageGrace\"o\n" +
+	"\vOutageGrace\x125\n" +
+	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12)\n" +
+	"\x10shared_upstreams\x18\x02 \x03(\tR\x0fsharedUpstreams\"\xd6\x05\n" +
 	"\rSnapshotDelta\x12!\n" +
 	"\fbase_version\x18\x01 \x01(\x04R\vbaseVersion\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
@@ -5143,7 +5218,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13removed_credentials\x18\v \x03(\v2\x1e.controlplane.v1.CredentialRefR\x12removedCredentials\x12\x1a\n" +
 	"\bchecksum\x18\f \x01(\fR\bchecksum\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\r \x01(\tR\tclusterId\"\xf1\x04\n" +
+	"cluster_id\x18\r \x01(\tR\tclusterId\x12?\n" +
+	"\foutage_grace\x18\x0e \x01(\v2\x1c.controlplane.v1.OutageGraceR\voutageGrace\"\xf1\x04\n" +
 	"\aRouting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\x05match\x18\x02 \x01(\v2\x1d.controlplane.v1.RoutingMatchR\x05match\x12:\n" +
@@ -5603,7 +5679,7 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 }
 
 var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -5623,189 +5699,193 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(*WatchSnapshotsRequest)(nil),       // 15: controlplane.v1.WatchSnapshotsRequest
 	(*SnapshotUpdate)(nil),              // 16: controlplane.v1.SnapshotUpdate
 	(*WorkerSnapshot)(nil),              // 17: controlplane.v1.WorkerSnapshot
-	(*SnapshotDelta)(nil),               // 18: controlplane.v1.SnapshotDelta
-	(*Routing)(nil),                     // 19: controlplane.v1.Routing
-	(*RoutingMatch)(nil),                // 20: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 21: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 22: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 23: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 24: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 25: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 26: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 27: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 28: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 29: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 30: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 31: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 32: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 33: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 34: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 35: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 36: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 37: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 38: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 39: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 40: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 41: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 42: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 43: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 44: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 45: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 46: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 47: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 48: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 49: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 50: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 51: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 52: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 53: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 54: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 55: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 56: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 57: controlplane.v1.ProxyStatus
-	(*UpdateProxyRequest)(nil),          // 58: controlplane.v1.UpdateProxyRequest
-	(*ListWorkersRequest)(nil),          // 59: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 60: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 61: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 62: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 63: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 64: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 65: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 66: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 67: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 68: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 69: controlplane.v1.UpstreamAvailability
-	(*SourceStatus)(nil),                // 70: controlplane.v1.SourceStatus
-	nil,                                 // 71: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 72: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 73: controlplane.v1.UpstreamAvailability.ByStateEntry
-	(*durationpb.Duration)(nil),         // 74: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 75: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 76: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 77: google.protobuf.Struct
+	(*OutageGrace)(nil),                 // 18: controlplane.v1.OutageGrace
+	(*SnapshotDelta)(nil),               // 19: controlplane.v1.SnapshotDelta
+	(*Routing)(nil),                     // 20: controlplane.v1.Routing
+	(*RoutingMatch)(nil),                // 21: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 22: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 23: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 24: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 25: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 26: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 27: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 28: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 29: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 30: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 31: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 32: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 33: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 34: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 35: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 36: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 37: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 38: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 39: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 40: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 41: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 42: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 43: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 44: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 45: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 46: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 47: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 48: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 49: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 50: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 51: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 52: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 53: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 54: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 55: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 56: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 57: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 58: controlplane.v1.ProxyStatus
+	(*UpdateProxyRequest)(nil),          // 59: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 60: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 61: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 62: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 63: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 64: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 65: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 66: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 67: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 68: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 69: controlplane.v1.GetAvailabilityResponse
+	(*UpstreamAvailability)(nil),        // 70: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 71: controlplane.v1.SourceStatus
+	nil,                                 // 72: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 73: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 74: controlplane.v1.UpstreamAvailability.ByStateEntry
+	(*durationpb.Duration)(nil),         // 75: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 76: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 77: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 78: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	74, // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	74, // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	74, // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	74, // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	75, // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	75, // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	75, // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	75, // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
 	17, // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	18, // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	75, // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	75, // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	19, // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	24, // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	26, // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	75, // 11: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	75, // 12: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	19, // 13: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	24, // 14: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	26, // 15: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	25, // 16: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	20, // 17: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	21, // 18: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	76, // 19: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
-	0,  // 20: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	74, // 21: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	22, // 22: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
-	1,  // 23: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	23, // 24: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	74, // 25: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
-	5,  // 26: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	74, // 27: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	74, // 28: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
-	6,  // 29: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	75, // 30: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	75, // 31: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
-	2,  // 32: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	71, // 33: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	75, // 34: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	30, // 35: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	33, // 36: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	8,  // 37: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
-	3,  // 38: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	7,  // 39: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
-	4,  // 40: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	38, // 41: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
-	4,  // 42: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 43: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	24, // 44: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	26, // 45: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	75, // 46: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	74, // 47: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	77, // 48: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	43, // 49: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
-	4,  // 50: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	9,  // 51: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
-	3,  // 52: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	75, // 53: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	45, // 54: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	21, // 55: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	77, // 56: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	74, // 57: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	57, // 58: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	24, // 59: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	10, // 60: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	75, // 61: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	11, // 62: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	61, // 63: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	75, // 64: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	12, // 65: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,  // 66: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	74, // 67: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	72, // 68: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	66, // 69: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	24, // 70: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	26, // 71: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	69, // 72: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	73, // 73: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	70, // 74: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	75, // 75: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	13, // 76: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	15, // 77: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	27, // 78: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	29, // 79: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	32, // 80: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	35, // 81: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	37, // 82: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	40, // 83: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	42, // 84: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	46, // 85: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	48, // 86: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	51, // 87: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	52, // 88: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	53, // 89: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	55, // 90: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	59, // 91: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	62, // 92: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	58, // 93: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	64, // 94: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	67, // 95: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	14, // 96: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	16, // 97: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	28, // 98: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	31, // 99: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	34, // 100: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	36, // 101: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	39, // 102: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	41, // 103: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	44, // 104: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	47, // 105: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	49, // 106: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	50, // 107: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	50, // 108: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	54, // 109: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	56, // 110: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	60, // 111: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	63, // 112: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	57, // 113: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	65, // 114: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	68, // 115: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	96, // [96:116] is the sub-list for method output_type
-	76, // [76:96] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	19, // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	76, // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	76, // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	20, // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	25, // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	27, // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	18, // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
+	75, // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	76, // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	76, // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	20, // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	25, // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	27, // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	26, // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	18, // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
+	21, // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	22, // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	77, // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	0,  // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
+	75, // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	23, // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	1,  // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
+	24, // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	75, // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	5,  // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
+	75, // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	75, // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	6,  // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	76, // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	76, // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	2,  // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
+	72, // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	76, // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	31, // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	34, // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	8,  // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	3,  // 41: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
+	7,  // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	4,  // 43: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
+	39, // 44: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	4,  // 45: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
+	4,  // 46: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
+	25, // 47: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	27, // 48: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	76, // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	75, // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	78, // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	44, // 52: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	4,  // 53: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
+	9,  // 54: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	3,  // 55: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
+	76, // 56: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	46, // 57: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	22, // 58: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	78, // 59: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	75, // 60: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	58, // 61: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	25, // 62: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	10, // 63: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	76, // 64: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	11, // 65: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	62, // 66: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	76, // 67: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	12, // 68: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,  // 69: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	75, // 70: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	73, // 71: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	67, // 72: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	25, // 73: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	27, // 74: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	70, // 75: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	74, // 76: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	71, // 77: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	76, // 78: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	13, // 79: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	15, // 80: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	28, // 81: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	30, // 82: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	33, // 83: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	36, // 84: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	38, // 85: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	41, // 86: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	43, // 87: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	47, // 88: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	49, // 89: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	52, // 90: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	53, // 91: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	54, // 92: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	56, // 93: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	60, // 94: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	63, // 95: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	59, // 96: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	65, // 97: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	68, // 98: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	14, // 99: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	16, // 100: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	29, // 101: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	32, // 102: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	35, // 103: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	37, // 104: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	40, // 105: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	42, // 106: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	45, // 107: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	48, // 108: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	50, // 109: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	51, // 110: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	51, // 111: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	55, // 112: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	57, // 113: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	61, // 114: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	64, // 115: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	58, // 116: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	66, // 117: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	69, // 118: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	99, // [99:119] is the sub-list for method output_type
+	79, // [79:99] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -5823,7 +5903,7 @@ func file_controlplane_v1_controlplane_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   61,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

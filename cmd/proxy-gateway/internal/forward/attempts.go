@@ -109,6 +109,7 @@ func (c *client) connect(lease Lease) *way {
 		}
 		c.count++
 		c.proxyID = lease.ProxyID()
+		c.addLeased(c.proxyID)
 		again := true
 		switch err := c.open(w, true); {
 		case err != nil:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,9 +39,10 @@ type client struct {
 	cancel context.CancelFunc
 	state  atomic.Int32
 
-	mu    sync.Mutex
-	other net.Conn // the upstream connection in use
-	gone  bool
+	mu     sync.Mutex
+	other  net.Conn // the upstream connection in use
+	leased []string // IDs of the proxies in use; two during a retry
+	gone   bool
 }
 
 // What a connection is at.
@@ -96,6 +98,20 @@ func (c *client) use(conn net.Conn) {
 	defer c.mu.Unlock()
 	if c.other = conn; conn != nil && c.gone {
 		_ = conn.Close()
+	}
+}
+
+func (c *client) addLeased(proxyID string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.leased = append(c.leased, proxyID)
+}
+
+func (c *client) removeLeased(proxyID string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.Index(c.leased, proxyID); i >= 0 {
+		c.leased = slices.Delete(c.leased, i, i+1)
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -338,6 +339,21 @@ func (s *Server) Cut() {
 	}
 	s.mu.Unlock()
 	s.idle.remove(func(place, resting) bool { return true })
+}
+
+// CutProxies is Cut for the connections that use a matching proxy.
+func (s *Server) CutProxies(match func(proxyID string) bool) {
+	s.mu.Lock()
+	for c := range s.clients {
+		c.mu.Lock()
+		cut := slices.ContainsFunc(c.leased, match)
+		c.mu.Unlock()
+		if cut {
+			c.close()
+		}
+	}
+	s.mu.Unlock()
+	s.idle.remove(func(at place, _ resting) bool { return match(at.proxyID) })
 }
 
 // Stats count what the server does. Fields are read at any time.

@@ -32,6 +32,7 @@ type way struct {
 func (c *client) done(w *way) {
 	c.use(nil)
 	if w.lease != nil {
+		c.removeLeased(w.lease.ProxyID())
 		w.lease.Release()
 		w.lease = nil
 		c.s.wake()
