@@ -168,6 +168,9 @@ func New(c *config.Config, log hclog.Logger) (h *Host, err error) {
 	h.cluster = h.newCluster()
 	h.watchStore()
 	h.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
+	if metrics, ok := log.(prometheus.Collector); ok {
+		h.metrics.MustRegister(metrics)
+	}
 	if h.export, err = telemetry.Start(context.Background(), exported, telemetry.Host{ID: h.id, Version: buildVersion}, h.metrics, log.Named("telemetry")); err != nil {
 		return nil, &config.Error{Problems: []config.Problem{{Where: "environment", Text: err.Error()}}}
 	}

@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -20,7 +23,15 @@ func newLogger(cfg *config.Config, output io.Writer) hclog.Logger {
 	if o.Level > hclog.Debug {
 		o.Exclude = (&outageFilter{logged: map[string]time.Time{}}).exclude
 	}
-	return hclog.New(o)
+	log := hclog.New(o)
+	logqueue.ReportDrops(log.Warn)
+	return meteredLogger{log, logmetric.Collector()}
+}
+
+// meteredLogger is a logger whose metrics the host exports.
+type meteredLogger struct {
+	hclog.Logger
+	prometheus.Collector
 }
 
 // outageFilter limits the messages about an unavailable store, which every background

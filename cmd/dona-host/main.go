@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
@@ -43,7 +44,7 @@ func main() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
+	os.Exit(logqueue.Run(func(stderr io.Writer) int { return run(os.Args[1:], os.Environ(), os.Stdout, stderr) }))
 }
 
 func run(args, environ []string, stdout, stderr io.Writer) int {

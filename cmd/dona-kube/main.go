@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -19,16 +20,21 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
-func main() {
+func main() { os.Exit(logqueue.Run(execute)) }
+
+// execute runs the command line and returns the exit code.
+func execute(stderr io.Writer) int {
 	o, err := parseOptions(os.Args[1:])
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "dona-kube: %v (see dona-kube --help)\n", err)
-		os.Exit(2)
+		fmt.Fprintf(stderr, "dona-kube: %v (see dona-kube --help)\n", err)
+		return 2
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	log := slog.New(slog.NewTextHandler(stderr, nil))
+	logqueue.ReportDrops(log.Warn)
 	klog.SetSlogLogger(log)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -41,13 +47,14 @@ func main() {
 		err = purge(ctx, o, log)
 	default:
 		if err = run(ctx, o, log); ctx.Err() != nil {
-			return
+			return 0
 		}
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "dona-kube:", err)
-		os.Exit(1)
+		fmt.Fprintln(stderr, "dona-kube:", err)
+		return 1
 	}
+	return 0
 }
 
 func run(ctx context.Context, o *options, log *slog.Logger) error {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/settings"
@@ -14,7 +15,7 @@ import (
 
 func main() {
 	pid1.Supervise()
-	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
+	os.Exit(logqueue.Run(func(stderr io.Writer) int { return run(os.Args[1:], os.Environ(), os.Stdout, stderr) }))
 }
 
 func run(args, environ []string, stdout, stderr io.Writer) int {

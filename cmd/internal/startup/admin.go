@@ -7,6 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
 )
 
 // Admin serves /healthz, /readyz and /metrics. notReady says why a program is not ready,
@@ -21,7 +23,7 @@ func Admin(notReady func() string, registry *prometheus.Registry) http.Handler {
 		}
 		_, _ = fmt.Fprintln(w, "ok")
 	})
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), logmetric.Collector())
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	return mux
 }

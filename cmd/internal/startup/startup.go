@@ -17,6 +17,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
@@ -173,7 +174,9 @@ func LogLevel(level *string) error {
 func Logger(w io.Writer, level string) *slog.Logger {
 	var l slog.Level
 	_ = l.UnmarshalText([]byte(level)) // it was checked
-	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
+	log := slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
+	logqueue.ReportDrops(log.Warn)
+	return log
 }
 
 // Refuse says why a program does not start, or prints its version, and returns the exit

@@ -25,6 +25,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 )
 
 // app is one run of the program.
@@ -35,6 +36,7 @@ type app struct {
 	getenv func(string) string
 	now    func() time.Time
 	screen *terminal.Screen
+	queues []*logqueue.Queue // behind out and errOut in a long-running command
 
 	target   string
 	identity string // directory of it
@@ -70,6 +72,7 @@ func Main(ctx context.Context, args []string) int {
 }
 
 func (a *app) run(ctx context.Context, args []string) int {
+	defer a.closeQueues()
 	a.completing = len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd)
 	root := a.root()
 	if len(args) > 0 && args[0] == "--version" {

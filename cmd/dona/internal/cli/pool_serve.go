@@ -37,6 +37,7 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 			case printConfig:
 				return a.lines(strings.Split(setup.Production().Script, "\n")...)
 			}
+			a.serviceLogger()
 			err = setup.Run(cmd.Context(), poolserve.Output{
 				Progress:  func(line string) { fmt.Fprintln(a.errOut, render.Clean(line)) },
 				AccessLog: a.out,

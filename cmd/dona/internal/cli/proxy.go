@@ -66,7 +66,7 @@ func (a *app) runProxy(ctx context.Context, f *proxyFlags) error {
 		config.Ingress.TLS = proxy.UpstreamSPIFFE(w.identity, w.identity.ID().TrustDomain())
 	}
 	if f.accessLog == "-" {
-		config.AccessLog = a.out
+		config.AccessLog = os.Stdout // it has its own queue
 	} else if f.accessLog != "" {
 		file, err := os.OpenFile(f.accessLog, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o640)
 		if err != nil {

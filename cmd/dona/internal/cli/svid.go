@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -331,7 +330,7 @@ token, or the host rejects it, the agent exits with code 1.`,
 			}
 			return a.serveSVID(cmd.Context(), socket, identity.Config{
 				Hosts: hosts, Bootstrap: bootstrap, Service: who.service, Path: who.path, Token: token, Dir: out, CAFile: from.caFile,
-				Log: slog.New(slog.NewTextHandler(a.errOut, nil)),
+				Log: a.serviceLogger(),
 			})
 		},
 	}

@@ -45,10 +45,7 @@ func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona
 	if a.timeout <= 0 {
 		return nil, usage("--timeout must be positive, got %s", a.timeout)
 	}
-	w := &workload{log: slog.New(slog.NewTextHandler(a.errOut, nil))}
-	if a.json {
-		w.log = slog.New(slog.NewJSONHandler(a.errOut, nil))
-	}
+	w := &workload{log: a.serviceLogger()}
 	options := []dona.Option{dona.WithLogger(w.log), dona.WithCacheDir(o.cacheDir)}
 	var dir string
 	w.identity, dir, err = a.openIdentity(svidfile.Options{

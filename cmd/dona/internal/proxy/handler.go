@@ -143,7 +143,7 @@ func (w *response) finish() {
 	elapsed := time.Since(w.start)
 	s.metrics.observe(w, elapsed)
 	if s.accessLog != nil {
-		s.accessLog.add(w, elapsed)
+		s.logAccess(w, elapsed)
 	}
 	switch result.Reason {
 	case "no_endpoint", "upstream_timeout", "upstream_error":

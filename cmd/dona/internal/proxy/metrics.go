@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
 )
 
 // readyWait is how long a readiness check waits for the routing configuration.
@@ -19,16 +21,16 @@ const readyWait = 200 * time.Millisecond
 
 // metrics have no label whose value a client can choose.
 type metrics struct {
-	registry             *prometheus.Registry
-	requests, errors     *prometheus.CounterVec
-	duration             *prometheus.HistogramVec
-	connections          prometheus.Gauge
-	rejected, logDropped prometheus.Counter
+	registry         *prometheus.Registry
+	requests, errors *prometheus.CounterVec
+	duration         *prometheus.HistogramVec
+	connections      prometheus.Gauge
+	rejected         prometheus.Counter
 }
 
 func newMetrics(s *Server) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
-	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), logmetric.Collector())
 	add := promauto.With(m.registry)
 	m.requests = add.NewCounterVec(prometheus.CounterOpts{
 		Name: "dona_proxy_requests_total", Help: "Finished requests, by HTTP or gRPC status.",
@@ -46,9 +48,9 @@ func newMetrics(s *Server) *metrics {
 	m.rejected = add.NewCounter(prometheus.CounterOpts{
 		Name: "dona_proxy_connections_rejected_total", Help: "Connections closed because of the connection limit.",
 	})
-	m.logDropped = add.NewCounter(prometheus.CounterOpts{
+	add.NewCounterFunc(prometheus.CounterOpts{
 		Name: "dona_proxy_access_log_dropped_total", Help: "Access log lines lost because the output was blocked or failed.",
-	})
+	}, func() float64 { return float64(s.accessLog.Dropped()) })
 	add.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "dona_proxy_requests_in_flight", Help: "Requests and streams in flight.",
 	}, func() float64 { return float64(s.inFlight.Load()) })

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -52,7 +53,7 @@ type Server struct {
 	client    *dona.Client
 	ingress   *dona.Ingress
 	metrics   *metrics
-	accessLog *accessLog // nil = none
+	accessLog *logqueue.Queue // nil = none
 	warnings  *rate.Limiter
 
 	inFlight atomic.Int64
@@ -78,8 +79,8 @@ func (s *Server) Ready(ctx context.Context) error { return s.ingress.Ready(ctx) 
 // which may be nil. When ctx ends it shuts down gracefully and returns nil.
 func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) error {
 	if s.config.AccessLog != nil {
-		s.accessLog = newAccessLog(s.config.AccessLog, s.metrics.logDropped, s.warn)
-		defer s.accessLog.close()
+		s.accessLog = logqueue.AccessLog(s.config.AccessLog, s.config.Log)
+		defer s.accessLog.Close()
 	}
 	var work sync.WaitGroup
 	defer work.Wait()

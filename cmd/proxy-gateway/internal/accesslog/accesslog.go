@@ -3,19 +3,12 @@
 package accesslog
 
 import (
-	"bytes"
 	"encoding/json"
-	"io"
 	"log/slog"
 	"os"
-	"sync/atomic"
 	"time"
-)
 
-const (
-	queueSize  = 4096
-	batchBytes = 32 << 10
-	closeLimit = 5 * time.Second
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 )
 
 // Entry describes a finished request. It omits paths and headers, which can hold secrets.
@@ -39,9 +32,8 @@ type Entry struct {
 
 // Log is an open access log. Add is safe for concurrent use.
 type Log struct {
-	queue   chan *Entry
-	done    chan struct{}
-	dropped atomic.Int64
+	file  *os.File
+	queue *logqueue.Queue
 }
 
 // Open appends to a file, or to standard output if name is "-".
@@ -53,24 +45,12 @@ func Open(name string, log *slog.Logger) (*Log, error) {
 			return nil, err
 		}
 	}
-	l := &Log{queue: make(chan *Entry, queueSize), done: make(chan struct{})}
-	go func() {
-		defer close(l.done)
-		l.write(file, log)
-		if name != "-" {
-			_ = file.Close()
-		}
-	}()
-	return l, nil
+	return &Log{file, logqueue.AccessLog(file, log)}, nil
 }
 
 // Add queues an entry without blocking.
 func (l *Log) Add(e *Entry) {
-	select {
-	case l.queue <- e:
-	default:
-		l.dropped.Add(1)
-	}
+	_ = json.NewEncoder(l.queue).Encode(e) // neither encoding nor the queue can fail
 }
 
 // Dropped counts the lost entries. A nil Log has none.
@@ -78,33 +58,13 @@ func (l *Log) Dropped() int64 {
 	if l == nil {
 		return 0
 	}
-	return l.dropped.Load()
+	return l.queue.Dropped()
 }
 
-// Close writes the queued entries. Add must not be called afterwards.
+// Close writes the queued entries.
 func (l *Log) Close() {
-	close(l.queue)
-	select {
-	case <-l.done:
-	case <-time.After(closeLimit):
-	}
-}
-
-func (l *Log) write(to io.Writer, log *slog.Logger) {
-	var batch bytes.Buffer
-	encoder := json.NewEncoder(&batch)
-	failing := false
-	for e := range l.queue {
-		_ = encoder.Encode(e) // every Entry can be encoded
-		if len(l.queue) > 0 && batch.Len() < batchBytes {
-			continue
-		}
-		n, err := to.Write(batch.Bytes())
-		l.dropped.Add(int64(bytes.Count(batch.Bytes()[n:], []byte("\n"))))
-		if err != nil && !failing {
-			log.Warn("cannot write the access log", "error", err)
-		}
-		failing = err != nil
-		batch.Reset()
+	l.queue.Close()
+	if l.file != os.Stdout {
+		_ = l.file.Close()
 	}
 }
