@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"google.golang.org/grpc/resolver/dns"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/klog/v2"
 
@@ -36,6 +37,7 @@ func execute(stderr io.Writer) int {
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	logqueue.ReportDrops(log.Warn)
 	klog.SetSlogLogger(log)
+	dns.SetMinResolutionInterval(time.Second) // find a host at its new address promptly
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	switch o.command {

@@ -5,6 +5,9 @@ package main
 import (
 	"io"
 	"os"
+	"time"
+
+	"google.golang.org/grpc/resolver/dns"
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
@@ -16,6 +19,7 @@ import (
 func main() {
 	builtin.Dispatch() // a probe's process never gets past this line
 	pid1.Supervise()
+	dns.SetMinResolutionInterval(time.Second) // find a host at its new address promptly
 	os.Exit(logqueue.Run(func(stderr io.Writer) int { return run(os.Args[1:], os.Environ(), os.Stdout, stderr) }))
 }
 

@@ -67,6 +67,7 @@ func New(address string, o Options) (*grpc.ClientConn, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxFrame)),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
+		grpc.WithResolvers(dnsBuilder{}),
 	}
 	target := "dns:///" + address
 	if o.Dialer != nil {
