@@ -256,10 +256,11 @@ func (h *Host) wire() (err error) {
 		Checks:   h.checks, Strategy: h.strategy.check, Probe: probes.check, Redact: h.redactPolicy, RedactConfig: h.plugins.Redact, Wall: time.Now, Stopping: h.stopping, ConfiguredServer: h.configuredServer,
 	}
 	h.pollAlarms()
+	h.alarms.Poll("adoption", h.cluster.Monitor.Alarms)
 	edge := h.edge()
 	edge.ControlPlane, edge.Checkers = h.control, &api.CheckerControlPlane{Tasks: h.checks, Stopping: h.stopping}
 	edge.Workers, edge.PoolAdmin = &api.WorkerControlPlane{Fleet: h.pool, Stopping: h.stopping}, &api.PoolAdmin{Pool: h.pool}
-	edge.Published = h.pool.Environment
+	edge.Published, edge.Monitor = h.pool.Environment, h.cluster.Monitor
 	edge.Registerer, edge.Calls = h.metrics, h.export.Calls
 	h.grpc, err = h.openEdge(edge)
 	return err
@@ -357,6 +358,9 @@ func (h *Host) Run(ctx context.Context) error {
 	go func() { failed <- h.grpc.Serve(h.grpcListener) }()
 	h.http = h.newHTTP(h.allRoutes()) // with the identity that there is by now
 	go func() { failed <- h.serveHTTP(h.httpListener) }()
+	if h.shared() {
+		loop("store monitor", h.cluster.Monitor.Run)
+	}
 	if h.accounts != nil {
 		loop("service accounts", h.accounts.Run)
 	}

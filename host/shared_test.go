@@ -109,7 +109,7 @@ func TestTwoHostsOnRedis(t *testing.T) {
 	check(t, err)
 	// A host that a busy machine held up keeps what it would remove, and says so.
 	alarms := slices.DeleteFunc(h.Alarms, func(a string) bool { return strings.Contains(a, "are frozen until") })
-	if h.StoreState != "ready" || len(alarms) > 0 {
+	if h.StoreState != "ready" || len(alarms) != 1 || !strings.Contains(alarms[0], "dona store release") {
 		t.Fatalf("adopting: %v", h)
 	}
 	until(t, "/readyz of the other host", func() bool { code, _ := hosts[0].get("/readyz"); return code == 200 })
@@ -144,15 +144,20 @@ func TestTwoHostsOnRedis(t *testing.T) {
 			}
 		}
 	}()
-	for f := range received {
-		if f.Version <= last {
-			t.Errorf("version %d after %d", f.Version, last)
-		}
-		last = f.Version
-		if len(f.Endpoints) == 1 {
-			break
-		}
+	for f := range received { // the host ends the watch
+		t.Errorf("a watcher is sent %v before the release", f)
 	}
+	_, err = admins[1].ReleaseStore(ctx, &donav1.ReleaseStoreRequest{})
+	check(t, err)
+	watch, err = clients[1].WatchConfig(ctx, &donav1.WatchConfigRequest{Service: "web", LastVersion: last})
+	check(t, err)
+	before := last
+	snapshot("the endpoint after the release", func(f *donav1.ConfigSnapshot) bool {
+		if f.Version < before {
+			t.Errorf("version %d after %d", f.Version, before)
+		}
+		return f.Version > before && len(f.Endpoints) == 1
+	})
 	if adoptions := entries(t, server, "pair", audit.HostChain, "store.adopt"); len(adoptions) != 1 || !strings.Contains(adoptions[0], "somebody flushed it") || !strings.Contains(adoptions[0], "local:dev") {
 		t.Errorf("the audit log tells of the adoption %q", adoptions)
 	}
@@ -172,8 +177,6 @@ func TestTwoHostsOnRedis(t *testing.T) {
 		}
 	}
 	cancel()
-	for range received { // until the stream has ended
-	}
 	<-beats
 	check(t, hosts[0].stop())
 	h, err = admins[1].GetHost(context.Background(), &donav1.GetHostRequest{})

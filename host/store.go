@@ -56,7 +56,7 @@ func (h *Host) storeOperations() api.StoreOperations {
 			}
 			return err
 		}
-		o.Recorded, o.Others = h.cluster.RecordAdoption, h.cluster.Others
+		o.Recorded, o.Release, o.Others = h.cluster.RecordAdoption, h.cluster.Release, h.cluster.Others
 	}
 	return o
 }

@@ -45,6 +45,7 @@ func adopt(args, environ []string, stdout, stderr io.Writer) int {
 		return fail(exitFailed, err)
 	}
 	_, _ = fmt.Fprintln(stdout, "adopted the store with its current contents; start this host, and the others follow")
+	_, _ = fmt.Fprintln(stdout, "clients get no updates until you restore the configuration and run dona store release")
 	for _, warning := range warnings {
 		_, _ = fmt.Fprintln(stdout, "warning:", warning)
 	}

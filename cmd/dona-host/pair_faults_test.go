@@ -448,6 +448,9 @@ func TestRedisLosesItsData(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		h, err := admins[at].AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: fmt.Sprint("round ", round)})
+		if err == nil {
+			_, err = admins[at].ReleaseStore(ctx, &donav1.ReleaseStoreRequest{})
+		}
 		cancel()
 		if err != nil || h.StoreState != "ready" {
 			t.Fatalf("adopting: %v, %v", h, err)

@@ -380,11 +380,16 @@ func TestReplicaThatLags(t *testing.T) {
 	n.Return(t, master)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	h, err := donav1.NewHostAdminClient(p.alone(0)).AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "the others are gone"})
+	admin := donav1.NewHostAdminClient(p.alone(0))
+	h, err := admin.AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "the others are gone"})
 	if err != nil {
 		t.Fatalf("adopting: %v, %v", h, err)
 	}
 	n.AwaitWhole(t)
+	until(t, "the release", func() bool {
+		_, err := admin.ReleaseStore(t.Context(), &donav1.ReleaseStoreRequest{})
+		return err == nil
+	})
 	c.acked = nil // given up with the adoption
 	c.lives("after the adoption", 1)
 	c.settled("all endpoints after the adoption")

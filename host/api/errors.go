@@ -52,8 +52,6 @@ func answer(log hclog.Logger, method string, err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return status.Error(codes.Canceled, "the call was cancelled")
-	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.DeadlineExceeded, "deadline exceeded")
 	case errors.Is(err, store.ErrTooLarge):
 		return status.Error(codes.ResourceExhausted, "the request exceeds the store's transaction size limit")
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed):
@@ -66,6 +64,8 @@ func answer(log hclog.Logger, method string, err error) error {
 	case errors.Is(err, store.ErrUnavailable), errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused):
 		log.Error("the store is unavailable", "method", method, "error", err)
 		return status.Error(codes.Unavailable, "the store is unavailable; see the host log or run dona store info")
+	case errors.Is(err, context.DeadlineExceeded): // after the store's errors, which may wrap it
+		return status.Error(codes.DeadlineExceeded, "deadline exceeded")
 	}
 	if errors.Is(err, store.ErrDamaged) {
 		log.Error("corrupt record", "method", method, "error", err)

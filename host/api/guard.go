@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 )
 
 // guard is the admission path that all transports share.
@@ -30,6 +31,7 @@ type guard struct {
 	pressure  pressure
 	door      *door
 	tokens    *access.Tokens
+	monitor   *cluster.Monitor
 
 	environment string
 	published   Environment
@@ -104,6 +106,9 @@ func (g *guard) admit(ctx context.Context, c client, method string, rule *Rule, 
 	}
 	if g.waiting && needsStore(method) {
 		return status.Error(codes.Unavailable, "this host is waiting for its store (see its log or status); try another host or retry later")
+	}
+	if sendsConfig(method) && g.monitor.Held() {
+		return answer(g.log, method, errHeld)
 	}
 	if err := g.overheard(method, c.address); err != nil {
 		return err

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,7 @@ import (
 const (
 	ingressCoalesce = 100 * time.Millisecond // minimum time between two reads of the rules
 	ingressRetry    = time.Second
+	ingressKept     = time.Minute // how long the rules stay cached after a store outage has ended a watch
 )
 
 // SetIngress sets or deletes the rule of a host and path prefix.
@@ -43,7 +45,13 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 		return err
 	}
 	feed := s.ingress.join(s.Store, s.Plane)
-	defer s.ingress.leave()
+	defer func() {
+		if errors.Is(context.Cause(ctx), errStoreDown) {
+			time.AfterFunc(ingressKept, s.ingress.leave)
+		} else {
+			s.ingress.leave()
+		}
+	}()
 	var sent *donav1.IngressRules
 	for {
 		state := feed.Load()

@@ -193,6 +193,7 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_TailPluginLogs_FullMethodName: admin(),
 	donav1.HostAdmin_GetHost_FullMethodName:        admin(Viewer),
 	donav1.HostAdmin_AdoptStore_FullMethodName:     admin(),
+	donav1.HostAdmin_ReleaseStore_FullMethodName:   admin(),
 	donav1.HostAdmin_PruneAudit_FullMethodName:     whole(),
 	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: smallMessage, Rate: 1000, Burst: 4000},
 	donav1.HostAdmin_CheckStore_FullMethodName:     whole(),

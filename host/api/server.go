@@ -27,6 +27,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/snapshot"
 )
 
@@ -55,6 +56,7 @@ type Options struct {
 	Reauthorise  time.Duration       // how long a connection lives on one look at its certificate; 0 = 30 min
 	Revocations  Revocations         // nil = no certificate is revoked
 	Roles        *access.Mapping     // nil = only Dodona's own ID paths have roles
+	Monitor      *cluster.Monitor    // nil = the store is not shared
 }
 
 // Environment is that of the workers and checkers that may call; empty = nothing is said
@@ -87,7 +89,7 @@ func NewEdge(o Options) (*Edge, error) {
 	}
 	o.Bounds = o.Bounds.filled()
 	g := &guard{dev: o.Dev, plaintext: o.Plaintext, waiting: o.ControlPlane == nil, log: o.Logger, limiters: newLimiters(), lookups: newLimiters(), parsing: newParsing(snapshot.Codec()),
-		environment: o.Environment, published: o.Published, sendTimeout: cmp.Or(o.SendTimeout, defaultSendTimeout), longest: o.Bounds.StreamDuration}
+		monitor: o.Monitor, environment: o.Environment, published: o.Published, sendTimeout: cmp.Or(o.SendTimeout, defaultSendTimeout), longest: o.Bounds.StreamDuration}
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {
 		return nil, fmt.Errorf("api: metrics: %w", err)
@@ -175,8 +177,17 @@ func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInf
 	if err != nil {
 		return g.reject(info.FullMethod, err)
 	}
+	if g.monitor != nil && sendsConfig(info.FullMethod) {
+		ss = holdable{ss, g}
+	}
 	return g.serve(ss.Context(), c, info.FullMethod, true, nil, func(ctx context.Context, maxBytes int) error {
-		return handler(srv, &guarded{ss, ctx, c.caller, maxBytes, g.parsing, g.sendTimeout, g.lasts(info.FullMethod) > 0})
+		run := func(ctx context.Context) error {
+			return handler(srv, &guarded{ss, ctx, c.caller, maxBytes, g.parsing, g.sendTimeout, g.lasts(info.FullMethod) > 0})
+		}
+		if g.monitor != nil && watchesConfig(info.FullMethod) {
+			return g.whileCurrent(ctx, ss, run)
+		}
+		return run(ctx)
 	})
 }
 

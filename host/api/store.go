@@ -28,6 +28,9 @@ type StoreOperations struct {
 	Check    func(ctx context.Context) (fsck.Report, error)
 
 	BackupArchive func(w io.Writer) error // only the archived audit segments
+
+	// Release ends the hold that follows an adoption; nil if the store is not shared.
+	Release func(ctx context.Context, actor, reason string) (released bool, err error)
 }
 
 // ErrNothingToAdopt is what StoreOperations.Adopt wraps when the store is not foreign.
@@ -65,6 +68,18 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded))
 	}
 	return h, nil
+}
+
+// ReleaseStore lets clients have the configuration of an adopted store.
+func (s *HostAdmin) ReleaseStore(ctx context.Context, req *donav1.ReleaseStoreRequest) (*donav1.ReleaseStoreReply, error) {
+	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil {
+		return nil, err
+	}
+	if s.Operate.Release == nil {
+		return &donav1.ReleaseStoreReply{}, nil
+	}
+	released, err := s.Operate.Release(ctx, actor(ctx), req.Reason)
+	return &donav1.ReleaseStoreReply{Released: released}, err
 }
 
 // CheckStore reads every record and every audit chain and says what does not hold.

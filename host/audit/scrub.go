@@ -23,7 +23,7 @@ import (
 var onData = map[string]bool{
 	"endpoint.register": true, "endpoint.gone": true, "call.decision": true, "flag.exposure": true, "stats.gap": true, "xds.callers": true,
 	"plugin.start": true, "plugin.crash": true, "plugin.quarantine": true, "plugin.reject": true,
-	"svid.issue": true, "clock.step": true, "log.recovered": true, "store.adopt": true, "store.replicas": true,
+	"svid.issue": true, "clock.step": true, "log.recovered": true, "store.adopt": true, "store.release": true, "store.replicas": true,
 }
 
 // damage is what is known to be wrong, by chain.

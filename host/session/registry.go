@@ -87,6 +87,9 @@ type Registry struct {
 	started  atomic.Bool
 	draining atomic.Bool
 
+	failingSince time.Time   // start of the current run of failed sweeps; used only by Run
+	evicted      atomic.Bool // streams were ended during the current store outage
+
 	mu           sync.Mutex // held for map work only
 	streams      map[name]*Stream
 	nextDeferred int64 // store clock before which no deferred renewal ends, in ms
@@ -270,6 +273,10 @@ func (r *Registry) stream(n name, generation uint64) *Stream {
 // until the clients are back.
 func (r *Registry) Drain() {
 	r.draining.Store(true)
+	r.stopStreams(drained())
+}
+
+func (r *Registry) stopStreams(why *refusal.Error) {
 	r.mu.Lock()
 	all := make([]*Stream, 0, len(r.streams))
 	for _, s := range r.streams {
@@ -277,7 +284,7 @@ func (r *Registry) Drain() {
 	}
 	r.mu.Unlock()
 	for _, s := range all {
-		s.stop(drained())
+		s.stop(why)
 	}
 }
 

@@ -63,9 +63,11 @@ func (r *Registry) Run(ctx context.Context) error {
 			}
 			return ctx.Err()
 		case <-tick.C:
-			if err := r.Sweep(ctx); err != nil && ctx.Err() == nil {
+			err := r.Sweep(ctx)
+			if err != nil && ctx.Err() == nil {
 				r.log.Error("lease sweep failed; retrying", "plane", r.name, "error", err)
 			}
+			r.watchStore(err)
 		}
 	}
 }
@@ -326,7 +328,7 @@ func (r *Registry) scene(tx store.Tx, scope string) (sc Scene, counts *statev1.L
 	if sc.Plane, err = loadFreeze(tx, r.name, WholePlane); err != nil {
 		return sc, nil, nil, err
 	}
-	if until := sc.Now + r.rules.TTL().Milliseconds(); r.paused(sc.Now) && (!active(sc.Plane, sc.Now) || sc.Plane.GetUntilMs() < until) {
+	if until := sc.Now + r.pauseGrace().Milliseconds(); r.paused(sc.Now) && (!active(sc.Plane, sc.Now) || sc.Plane.GetUntilMs() < until) {
 		froze = &statev1.Freeze{Reason: FreezePaused, SinceMs: sc.Now, UntilMs: until}
 		if active(sc.Plane, sc.Now) {
 			froze.SinceMs = sc.Plane.GetSinceMs()

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -89,12 +92,32 @@ func (c *Client) note(h *host, err error) {
 	case err == nil:
 		c.health.Worked(h.place)
 		return
-	case errors.Is(err, link.ErrAway), errors.Is(err, errSilent), errors.Is(err, errBehind):
+	case errors.Is(err, link.ErrAway), errors.Is(err, errSilent), errors.Is(err, errBehind), errors.Is(err, errNoStore):
 	case status.Code(err) == codes.Unavailable, status.Code(err) == codes.DeadlineExceeded:
 	default:
 		return
 	}
 	c.health.Failed(h.place, time.Now())
+}
+
+var errNoStore = errors.New("the host cannot reach its store, so its configuration may be outdated")
+
+// cachedOnly reports whether a watch is served from the cache of a host without a store.
+// Call it after the first message.
+func cachedOnly(stream grpc.ClientStream) bool {
+	header, _ := stream.Header()
+	return len(header["dona-stale"]) > 0
+}
+
+// storeProblem reports whether a host is running but has no current configuration to send.
+func storeProblem(err error) bool { return errors.Is(err, errNoStore) || hasReason(err, "store") }
+
+// hasReason reports whether a host's error carries a machine-readable reason.
+func hasReason(err error, reason string) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
+		info, ok := detail.(*errdetails.ErrorInfo)
+		return ok && info.Reason == reason
+	})
 }
 
 // stay calls leave when the host gives no answer to a call, from a goroutine of its

@@ -95,6 +95,9 @@ func (i *Ingress) follow(ctx context.Context) {
 		if avoid = hosts.None; err != nil {
 			c.note(h, err)
 			i.setProblem(h, err)
+			if storeProblem(err) {
+				retry.Applied()
+			}
 			avoid, wait = h.place, min(wait, retry.Next(c.another(h)))
 		}
 		if !sleep(ctx, wait) {
@@ -123,9 +126,16 @@ func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingre
 		var list *donav1.IngressRules
 		list, err = stream.Recv()
 		late.Stop()
-		if err == nil {
-			apply(list.GetRules())
+		if err != nil {
+			break
 		}
+		if cachedOnly(stream) {
+			if i.routes.Load() == nil { // rules have no version, so the ones in use may be newer
+				apply(list.GetRules())
+			}
+			return errNoStore
+		}
+		apply(list.GetRules())
 	}
 	if status.Code(err) != codes.Unimplemented {
 		return cmp.Or(context.Cause(ctx), err)

@@ -8,13 +8,11 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -277,14 +275,8 @@ func (r *Registration) run(ctx context.Context) {
 }
 
 func leaseExpired(err error) bool {
-	s := status.Convert(err)
-	if strings.HasPrefix(s.Message(), "the lease has ended: no heartbeat") { // 0.1.0 sends no reason
-		return true
-	}
-	return slices.ContainsFunc(s.Details(), func(detail any) bool {
-		info, ok := detail.(*errdetails.ErrorInfo)
-		return ok && info.Reason == "expired"
-	})
+	return hasReason(err, "expired") ||
+		strings.HasPrefix(status.Convert(err).Message(), "the lease has ended: no heartbeat") // 0.1.0 sends no reason
 }
 
 // leaveTimeout limits the reconnect of a registration that is closed while disconnected.

@@ -67,6 +67,9 @@ func (s *Service) watch(ctx context.Context) {
 			continue // nothing is wrong with the host
 		}
 		s.client.note(h, err)
+		if storeProblem(err) {
+			retry.Applied() // the host is up, so keep polling it for the end of the problem
+		}
 		avoid, full = h.place, errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
 		s.client.opts.log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
@@ -117,6 +120,12 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 			break
 		}
 		late.Stop()
+		if cachedOnly(stream) {
+			if frame.GetForm() != donav1.ConfigSnapshot_FORM_UNCHANGED {
+				_, _ = s.take(frame, h) // used only if it is valid and newer
+			}
+			return errNoStore
+		}
 		used, err := s.take(frame, h)
 		switch {
 		case errors.Is(err, errBehind) && behind:

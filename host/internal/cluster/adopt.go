@@ -31,13 +31,40 @@ func (n *Node) RecordAdoption(ctx context.Context) error {
 		if _, err := store.Load(tx, adoptedKey, &have); err != nil || have.Generation >= a.Generation {
 			return err
 		}
-		if err := store.Save(tx, adoptedKey, &statev1.Adopted{Generation: a.Generation}); err != nil {
+		if err := store.Save(tx, adoptedKey, &statev1.Adopted{Generation: a.Generation, Held: true}); err != nil {
 			return err
 		}
 		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{
 			"reason": a.Reason, "found": a.Found, "generation": strconv.FormatUint(a.Generation, 10),
 		}})
 	})
+}
+
+// Release lets clients have the contents of an adopted store. It reports whether they were
+// being withheld.
+func (n *Node) Release(ctx context.Context, actor, reason string) (released bool, err error) {
+	if err := n.RecordAdoption(ctx); err != nil {
+		return false, err
+	}
+	err = audit.Guard(n.store).Update(ctx, store.Hard, func(tx store.Tx) error {
+		var record statev1.Adopted
+		_, err := store.Load(tx, adoptedKey, &record)
+		if released = record.Held; err != nil || !released {
+			return err
+		}
+		record.Held = false
+		if err := store.Save(tx, adoptedKey, &record); err != nil {
+			return err
+		}
+		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.release", Actor: actor, Detail: map[string]string{
+			"reason": reason, "generation": strconv.FormatUint(record.Generation, 10),
+		}})
+	})
+	if err != nil {
+		return false, err
+	}
+	_ = n.Monitor.refresh(ctx) // otherwise its next poll does
+	return released, nil
 }
 
 // RecordAdoptions does so for each generation that begins while the host runs, and

@@ -34,6 +34,8 @@ type Options struct {
 // A Node is this host's part in the cluster. A host with an embedded store is a
 // cluster of one.
 type Node struct {
+	Monitor *Monitor // nil unless the store is shared
+
 	o       Options
 	store   store.Store
 	process string  // distinguishes processes with the same host ID
@@ -49,5 +51,9 @@ func New(o Options) *Node {
 		o.Logger = hclog.NewNullLogger()
 	}
 	// A host must be able to start and keep its leases on a full or busy store.
-	return &Node{o: o, store: store.Prioritized(o.Store, store.Critical), process: rand.Text()}
+	n := &Node{o: o, store: store.Prioritized(o.Store, store.Critical), process: rand.Text()}
+	if o.Shared {
+		n.Monitor = newMonitor(n.store)
+	}
+	return n
 }

@@ -73,7 +73,7 @@ func (x RolloverCARequest_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloverCARequest_Step.Descriptor instead.
 func (RolloverCARequest_Step) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{26, 0}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{28, 0}
 }
 
 type ListPluginsRequest struct {
@@ -730,6 +730,94 @@ func (x *AdoptStoreRequest) GetReason() string {
 	return ""
 }
 
+type ReleaseStoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"` // optional
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseStoreRequest) Reset() {
+	*x = ReleaseStoreRequest{}
+	mi := &file_dona_v1_host_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseStoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseStoreRequest) ProtoMessage() {}
+
+func (x *ReleaseStoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseStoreRequest.ProtoReflect.Descriptor instead.
+func (*ReleaseStoreRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReleaseStoreRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type ReleaseStoreReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Released      bool                   `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"` // false: there was nothing to release
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseStoreReply) Reset() {
+	*x = ReleaseStoreReply{}
+	mi := &file_dona_v1_host_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseStoreReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseStoreReply) ProtoMessage() {}
+
+func (x *ReleaseStoreReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_host_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseStoreReply.ProtoReflect.Descriptor instead.
+func (*ReleaseStoreReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReleaseStoreReply) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
+
 type CheckStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -738,7 +826,7 @@ type CheckStoreRequest struct {
 
 func (x *CheckStoreRequest) Reset() {
 	*x = CheckStoreRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[9]
+	mi := &file_dona_v1_host_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +838,7 @@ func (x *CheckStoreRequest) String() string {
 func (*CheckStoreRequest) ProtoMessage() {}
 
 func (x *CheckStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[9]
+	mi := &file_dona_v1_host_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +851,7 @@ func (x *CheckStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStoreRequest.ProtoReflect.Descriptor instead.
 func (*CheckStoreRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{11}
 }
 
 type CheckStoreReply struct {
@@ -779,7 +867,7 @@ type CheckStoreReply struct {
 
 func (x *CheckStoreReply) Reset() {
 	*x = CheckStoreReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[10]
+	mi := &file_dona_v1_host_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +879,7 @@ func (x *CheckStoreReply) String() string {
 func (*CheckStoreReply) ProtoMessage() {}
 
 func (x *CheckStoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[10]
+	mi := &file_dona_v1_host_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +892,7 @@ func (x *CheckStoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStoreReply.ProtoReflect.Descriptor instead.
 func (*CheckStoreReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CheckStoreReply) GetServices() uint32 {
@@ -853,7 +941,7 @@ type CheckedChain struct {
 
 func (x *CheckedChain) Reset() {
 	*x = CheckedChain{}
-	mi := &file_dona_v1_host_proto_msgTypes[11]
+	mi := &file_dona_v1_host_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +953,7 @@ func (x *CheckedChain) String() string {
 func (*CheckedChain) ProtoMessage() {}
 
 func (x *CheckedChain) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[11]
+	mi := &file_dona_v1_host_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +966,7 @@ func (x *CheckedChain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckedChain.ProtoReflect.Descriptor instead.
 func (*CheckedChain) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckedChain) GetChain() string {
@@ -911,7 +999,7 @@ type BackupStoreRequest struct {
 
 func (x *BackupStoreRequest) Reset() {
 	*x = BackupStoreRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[12]
+	mi := &file_dona_v1_host_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1011,7 @@ func (x *BackupStoreRequest) String() string {
 func (*BackupStoreRequest) ProtoMessage() {}
 
 func (x *BackupStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[12]
+	mi := &file_dona_v1_host_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1024,7 @@ func (x *BackupStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStoreRequest.ProtoReflect.Descriptor instead.
 func (*BackupStoreRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BackupStoreRequest) GetArchiveOnly() bool {
@@ -958,7 +1046,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_dona_v1_host_proto_msgTypes[13]
+	mi := &file_dona_v1_host_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1058,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[13]
+	mi := &file_dona_v1_host_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1071,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BackupChunk) GetData() []byte {
@@ -1026,7 +1114,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[14]
+	mi := &file_dona_v1_host_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1126,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[14]
+	mi := &file_dona_v1_host_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1139,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CreateTokenRequest) GetService() string {
@@ -1093,7 +1181,7 @@ type CreateTokenReply struct {
 
 func (x *CreateTokenReply) Reset() {
 	*x = CreateTokenReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[15]
+	mi := &file_dona_v1_host_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1193,7 @@ func (x *CreateTokenReply) String() string {
 func (*CreateTokenReply) ProtoMessage() {}
 
 func (x *CreateTokenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[15]
+	mi := &file_dona_v1_host_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1206,7 @@ func (x *CreateTokenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenReply.ProtoReflect.Descriptor instead.
 func (*CreateTokenReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateTokenReply) GetToken() string {
@@ -1151,7 +1239,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[16]
+	mi := &file_dona_v1_host_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1251,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[16]
+	mi := &file_dona_v1_host_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1264,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RevokeTokenRequest) GetTokenId() string {
@@ -1194,7 +1282,7 @@ type RevokeTokenReply struct {
 
 func (x *RevokeTokenReply) Reset() {
 	*x = RevokeTokenReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[17]
+	mi := &file_dona_v1_host_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1294,7 @@ func (x *RevokeTokenReply) String() string {
 func (*RevokeTokenReply) ProtoMessage() {}
 
 func (x *RevokeTokenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[17]
+	mi := &file_dona_v1_host_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1307,7 @@ func (x *RevokeTokenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenReply.ProtoReflect.Descriptor instead.
 func (*RevokeTokenReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{19}
 }
 
 type ListTokensRequest struct {
@@ -1230,7 +1318,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[18]
+	mi := &file_dona_v1_host_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1330,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[18]
+	mi := &file_dona_v1_host_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1343,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{20}
 }
 
 type ListTokensReply struct {
@@ -1267,7 +1355,7 @@ type ListTokensReply struct {
 
 func (x *ListTokensReply) Reset() {
 	*x = ListTokensReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[19]
+	mi := &file_dona_v1_host_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1367,7 @@ func (x *ListTokensReply) String() string {
 func (*ListTokensReply) ProtoMessage() {}
 
 func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[19]
+	mi := &file_dona_v1_host_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1380,7 @@ func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensReply.ProtoReflect.Descriptor instead.
 func (*ListTokensReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTokensReply) GetTokens() []*BootstrapTokenInfo {
@@ -1315,7 +1403,7 @@ type BootstrapTokenInfo struct {
 
 func (x *BootstrapTokenInfo) Reset() {
 	*x = BootstrapTokenInfo{}
-	mi := &file_dona_v1_host_proto_msgTypes[20]
+	mi := &file_dona_v1_host_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1415,7 @@ func (x *BootstrapTokenInfo) String() string {
 func (*BootstrapTokenInfo) ProtoMessage() {}
 
 func (x *BootstrapTokenInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[20]
+	mi := &file_dona_v1_host_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1428,7 @@ func (x *BootstrapTokenInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapTokenInfo.ProtoReflect.Descriptor instead.
 func (*BootstrapTokenInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BootstrapTokenInfo) GetTokenId() string {
@@ -1386,7 +1474,7 @@ type ListIdentitiesRequest struct {
 
 func (x *ListIdentitiesRequest) Reset() {
 	*x = ListIdentitiesRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[21]
+	mi := &file_dona_v1_host_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1398,7 +1486,7 @@ func (x *ListIdentitiesRequest) String() string {
 func (*ListIdentitiesRequest) ProtoMessage() {}
 
 func (x *ListIdentitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[21]
+	mi := &file_dona_v1_host_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1411,7 +1499,7 @@ func (x *ListIdentitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIdentitiesRequest.ProtoReflect.Descriptor instead.
 func (*ListIdentitiesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{23}
 }
 
 type ListIdentitiesReply struct {
@@ -1424,7 +1512,7 @@ type ListIdentitiesReply struct {
 
 func (x *ListIdentitiesReply) Reset() {
 	*x = ListIdentitiesReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[22]
+	mi := &file_dona_v1_host_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1524,7 @@ func (x *ListIdentitiesReply) String() string {
 func (*ListIdentitiesReply) ProtoMessage() {}
 
 func (x *ListIdentitiesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[22]
+	mi := &file_dona_v1_host_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1537,7 @@ func (x *ListIdentitiesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIdentitiesReply.ProtoReflect.Descriptor instead.
 func (*ListIdentitiesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListIdentitiesReply) GetIdentities() []*IdentityInfo {
@@ -1480,7 +1568,7 @@ type IdentityInfo struct {
 
 func (x *IdentityInfo) Reset() {
 	*x = IdentityInfo{}
-	mi := &file_dona_v1_host_proto_msgTypes[23]
+	mi := &file_dona_v1_host_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1580,7 @@ func (x *IdentityInfo) String() string {
 func (*IdentityInfo) ProtoMessage() {}
 
 func (x *IdentityInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[23]
+	mi := &file_dona_v1_host_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1593,7 @@ func (x *IdentityInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityInfo.ProtoReflect.Descriptor instead.
 func (*IdentityInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *IdentityInfo) GetSpiffeId() string {
@@ -1560,7 +1648,7 @@ type RevokeIdentityRequest struct {
 
 func (x *RevokeIdentityRequest) Reset() {
 	*x = RevokeIdentityRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[24]
+	mi := &file_dona_v1_host_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1660,7 @@ func (x *RevokeIdentityRequest) String() string {
 func (*RevokeIdentityRequest) ProtoMessage() {}
 
 func (x *RevokeIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[24]
+	mi := &file_dona_v1_host_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1673,7 @@ func (x *RevokeIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeIdentityRequest.ProtoReflect.Descriptor instead.
 func (*RevokeIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RevokeIdentityRequest) GetSpiffeId() string {
@@ -1611,7 +1699,7 @@ type ReinstateIdentityRequest struct {
 
 func (x *ReinstateIdentityRequest) Reset() {
 	*x = ReinstateIdentityRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[25]
+	mi := &file_dona_v1_host_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1711,7 @@ func (x *ReinstateIdentityRequest) String() string {
 func (*ReinstateIdentityRequest) ProtoMessage() {}
 
 func (x *ReinstateIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[25]
+	mi := &file_dona_v1_host_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1724,7 @@ func (x *ReinstateIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReinstateIdentityRequest.ProtoReflect.Descriptor instead.
 func (*ReinstateIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReinstateIdentityRequest) GetSpiffeId() string {
@@ -1657,7 +1745,7 @@ type RolloverCARequest struct {
 
 func (x *RolloverCARequest) Reset() {
 	*x = RolloverCARequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[26]
+	mi := &file_dona_v1_host_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1669,7 +1757,7 @@ func (x *RolloverCARequest) String() string {
 func (*RolloverCARequest) ProtoMessage() {}
 
 func (x *RolloverCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[26]
+	mi := &file_dona_v1_host_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1682,7 +1770,7 @@ func (x *RolloverCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloverCARequest.ProtoReflect.Descriptor instead.
 func (*RolloverCARequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RolloverCARequest) GetStep() RolloverCARequest_Step {
@@ -1718,7 +1806,7 @@ type CAStatus struct {
 
 func (x *CAStatus) Reset() {
 	*x = CAStatus{}
-	mi := &file_dona_v1_host_proto_msgTypes[27]
+	mi := &file_dona_v1_host_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1818,7 @@ func (x *CAStatus) String() string {
 func (*CAStatus) ProtoMessage() {}
 
 func (x *CAStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[27]
+	mi := &file_dona_v1_host_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1831,7 @@ func (x *CAStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CAStatus.ProtoReflect.Descriptor instead.
 func (*CAStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CAStatus) GetActiveKeyId() string {
@@ -1785,7 +1873,7 @@ type PruneAuditRequest struct {
 
 func (x *PruneAuditRequest) Reset() {
 	*x = PruneAuditRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[28]
+	mi := &file_dona_v1_host_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +1885,7 @@ func (x *PruneAuditRequest) String() string {
 func (*PruneAuditRequest) ProtoMessage() {}
 
 func (x *PruneAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[28]
+	mi := &file_dona_v1_host_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1898,7 @@ func (x *PruneAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditRequest.ProtoReflect.Descriptor instead.
 func (*PruneAuditRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PruneAuditRequest) GetService() string {
@@ -1846,7 +1934,7 @@ type PruneAuditReply struct {
 
 func (x *PruneAuditReply) Reset() {
 	*x = PruneAuditReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[29]
+	mi := &file_dona_v1_host_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1858,7 +1946,7 @@ func (x *PruneAuditReply) String() string {
 func (*PruneAuditReply) ProtoMessage() {}
 
 func (x *PruneAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[29]
+	mi := &file_dona_v1_host_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1871,7 +1959,7 @@ func (x *PruneAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditReply.ProtoReflect.Descriptor instead.
 func (*PruneAuditReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PruneAuditReply) GetArchivedEntries() uint64 {
@@ -1913,7 +2001,7 @@ type ReadAuditFileRequest struct {
 
 func (x *ReadAuditFileRequest) Reset() {
 	*x = ReadAuditFileRequest{}
-	mi := &file_dona_v1_host_proto_msgTypes[30]
+	mi := &file_dona_v1_host_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2013,7 @@ func (x *ReadAuditFileRequest) String() string {
 func (*ReadAuditFileRequest) ProtoMessage() {}
 
 func (x *ReadAuditFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[30]
+	mi := &file_dona_v1_host_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2026,7 @@ func (x *ReadAuditFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditFileRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditFileRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadAuditFileRequest) GetChain() string {
@@ -1972,7 +2060,7 @@ type ReadAuditFileReply struct {
 
 func (x *ReadAuditFileReply) Reset() {
 	*x = ReadAuditFileReply{}
-	mi := &file_dona_v1_host_proto_msgTypes[31]
+	mi := &file_dona_v1_host_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2072,7 @@ func (x *ReadAuditFileReply) String() string {
 func (*ReadAuditFileReply) ProtoMessage() {}
 
 func (x *ReadAuditFileReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_host_proto_msgTypes[31]
+	mi := &file_dona_v1_host_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2085,7 @@ func (x *ReadAuditFileReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditFileReply.ProtoReflect.Descriptor instead.
 func (*ReadAuditFileReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_host_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_host_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReadAuditFileReply) GetData() []byte {
@@ -2081,7 +2169,11 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	" \x01(\x04R\x12storeCapacityBytes\x12\x1a\n" +
 	"\bwarnings\x18\v \x03(\tR\bwarnings\"+\n" +
 	"\x11AdoptStoreRequest\x12\x16\n" +
-	"\x06reason\x18\x01 \x01(\tR\x06reason\"\x13\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\"-\n" +
+	"\x13ReleaseStoreRequest\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\"/\n" +
+	"\x11ReleaseStoreReply\x12\x1a\n" +
+	"\breleased\x18\x01 \x01(\bR\breleased\"\x13\n" +
 	"\x11CheckStoreRequest\"\xae\x01\n" +
 	"\x0fCheckStoreReply\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\rR\bservices\x12\x18\n" +
@@ -2175,7 +2267,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\rR\x06offset\"<\n" +
 	"\x12ReadAuditFileReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more2\xa3\t\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more2\xed\t\n" +
 	"\tHostAdmin\x12E\n" +
 	"\vListPlugins\x12\x1b.dona.v1.ListPluginsRequest\x1a\x19.dona.v1.ListPluginsReply\x12=\n" +
 	"\fReloadPlugin\x12\x16.dona.v1.PluginRequest\x1a\x15.dona.v1.PluginStatus\x12<\n" +
@@ -2183,7 +2275,8 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x0eTailPluginLogs\x12\x1e.dona.v1.TailPluginLogsRequest\x1a\x16.dona.v1.PluginLogLine0\x01\x127\n" +
 	"\aGetHost\x12\x17.dona.v1.GetHostRequest\x1a\x13.dona.v1.HostStatus\x12=\n" +
 	"\n" +
-	"AdoptStore\x12\x1a.dona.v1.AdoptStoreRequest\x1a\x13.dona.v1.HostStatus\x12B\n" +
+	"AdoptStore\x12\x1a.dona.v1.AdoptStoreRequest\x1a\x13.dona.v1.HostStatus\x12H\n" +
+	"\fReleaseStore\x12\x1c.dona.v1.ReleaseStoreRequest\x1a\x1a.dona.v1.ReleaseStoreReply\x12B\n" +
 	"\n" +
 	"CheckStore\x12\x1a.dona.v1.CheckStoreRequest\x1a\x18.dona.v1.CheckStoreReply\x12B\n" +
 	"\vBackupStore\x12\x1b.dona.v1.BackupStoreRequest\x1a\x14.dona.v1.BackupChunk0\x01\x12E\n" +
@@ -2214,7 +2307,7 @@ func file_dona_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_dona_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_dona_v1_host_proto_goTypes = []any{
 	(RolloverCARequest_Step)(0),      // 0: dona.v1.RolloverCARequest.Step
 	(*ListPluginsRequest)(nil),       // 1: dona.v1.ListPluginsRequest
@@ -2226,37 +2319,39 @@ var file_dona_v1_host_proto_goTypes = []any{
 	(*GetHostRequest)(nil),           // 7: dona.v1.GetHostRequest
 	(*HostStatus)(nil),               // 8: dona.v1.HostStatus
 	(*AdoptStoreRequest)(nil),        // 9: dona.v1.AdoptStoreRequest
-	(*CheckStoreRequest)(nil),        // 10: dona.v1.CheckStoreRequest
-	(*CheckStoreReply)(nil),          // 11: dona.v1.CheckStoreReply
-	(*CheckedChain)(nil),             // 12: dona.v1.CheckedChain
-	(*BackupStoreRequest)(nil),       // 13: dona.v1.BackupStoreRequest
-	(*BackupChunk)(nil),              // 14: dona.v1.BackupChunk
-	(*CreateTokenRequest)(nil),       // 15: dona.v1.CreateTokenRequest
-	(*CreateTokenReply)(nil),         // 16: dona.v1.CreateTokenReply
-	(*RevokeTokenRequest)(nil),       // 17: dona.v1.RevokeTokenRequest
-	(*RevokeTokenReply)(nil),         // 18: dona.v1.RevokeTokenReply
-	(*ListTokensRequest)(nil),        // 19: dona.v1.ListTokensRequest
-	(*ListTokensReply)(nil),          // 20: dona.v1.ListTokensReply
-	(*BootstrapTokenInfo)(nil),       // 21: dona.v1.BootstrapTokenInfo
-	(*ListIdentitiesRequest)(nil),    // 22: dona.v1.ListIdentitiesRequest
-	(*ListIdentitiesReply)(nil),      // 23: dona.v1.ListIdentitiesReply
-	(*IdentityInfo)(nil),             // 24: dona.v1.IdentityInfo
-	(*RevokeIdentityRequest)(nil),    // 25: dona.v1.RevokeIdentityRequest
-	(*ReinstateIdentityRequest)(nil), // 26: dona.v1.ReinstateIdentityRequest
-	(*RolloverCARequest)(nil),        // 27: dona.v1.RolloverCARequest
-	(*CAStatus)(nil),                 // 28: dona.v1.CAStatus
-	(*PruneAuditRequest)(nil),        // 29: dona.v1.PruneAuditRequest
-	(*PruneAuditReply)(nil),          // 30: dona.v1.PruneAuditReply
-	(*ReadAuditFileRequest)(nil),     // 31: dona.v1.ReadAuditFileRequest
-	(*ReadAuditFileReply)(nil),       // 32: dona.v1.ReadAuditFileReply
+	(*ReleaseStoreRequest)(nil),      // 10: dona.v1.ReleaseStoreRequest
+	(*ReleaseStoreReply)(nil),        // 11: dona.v1.ReleaseStoreReply
+	(*CheckStoreRequest)(nil),        // 12: dona.v1.CheckStoreRequest
+	(*CheckStoreReply)(nil),          // 13: dona.v1.CheckStoreReply
+	(*CheckedChain)(nil),             // 14: dona.v1.CheckedChain
+	(*BackupStoreRequest)(nil),       // 15: dona.v1.BackupStoreRequest
+	(*BackupChunk)(nil),              // 16: dona.v1.BackupChunk
+	(*CreateTokenRequest)(nil),       // 17: dona.v1.CreateTokenRequest
+	(*CreateTokenReply)(nil),         // 18: dona.v1.CreateTokenReply
+	(*RevokeTokenRequest)(nil),       // 19: dona.v1.RevokeTokenRequest
+	(*RevokeTokenReply)(nil),         // 20: dona.v1.RevokeTokenReply
+	(*ListTokensRequest)(nil),        // 21: dona.v1.ListTokensRequest
+	(*ListTokensReply)(nil),          // 22: dona.v1.ListTokensReply
+	(*BootstrapTokenInfo)(nil),       // 23: dona.v1.BootstrapTokenInfo
+	(*ListIdentitiesRequest)(nil),    // 24: dona.v1.ListIdentitiesRequest
+	(*ListIdentitiesReply)(nil),      // 25: dona.v1.ListIdentitiesReply
+	(*IdentityInfo)(nil),             // 26: dona.v1.IdentityInfo
+	(*RevokeIdentityRequest)(nil),    // 27: dona.v1.RevokeIdentityRequest
+	(*ReinstateIdentityRequest)(nil), // 28: dona.v1.ReinstateIdentityRequest
+	(*RolloverCARequest)(nil),        // 29: dona.v1.RolloverCARequest
+	(*CAStatus)(nil),                 // 30: dona.v1.CAStatus
+	(*PruneAuditRequest)(nil),        // 31: dona.v1.PruneAuditRequest
+	(*PruneAuditReply)(nil),          // 32: dona.v1.PruneAuditReply
+	(*ReadAuditFileRequest)(nil),     // 33: dona.v1.ReadAuditFileRequest
+	(*ReadAuditFileReply)(nil),       // 34: dona.v1.ReadAuditFileReply
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
 	4,  // 1: dona.v1.ListPluginsReply.other_hosts:type_name -> dona.v1.PluginStatus
-	28, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
-	12, // 3: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
-	21, // 4: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
-	24, // 5: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
+	30, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
+	14, // 3: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
+	23, // 4: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
+	26, // 5: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
 	0,  // 6: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
 	1,  // 7: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
 	3,  // 8: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
@@ -2264,36 +2359,38 @@ var file_dona_v1_host_proto_depIdxs = []int32{
 	5,  // 10: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
 	7,  // 11: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
 	9,  // 12: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
-	10, // 13: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
-	13, // 14: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
-	15, // 15: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
-	17, // 16: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
-	19, // 17: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
-	22, // 18: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
-	25, // 19: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
-	26, // 20: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
-	27, // 21: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	29, // 22: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
-	31, // 23: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
-	2,  // 24: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 25: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 26: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 27: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 28: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 29: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 30: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	14, // 31: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	16, // 32: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	18, // 33: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	20, // 34: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
-	23, // 35: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
-	24, // 36: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
-	24, // 37: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
-	28, // 38: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	30, // 39: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
-	32, // 40: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
-	24, // [24:41] is the sub-list for method output_type
-	7,  // [7:24] is the sub-list for method input_type
+	10, // 13: dona.v1.HostAdmin.ReleaseStore:input_type -> dona.v1.ReleaseStoreRequest
+	12, // 14: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
+	15, // 15: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
+	17, // 16: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
+	19, // 17: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
+	21, // 18: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
+	24, // 19: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
+	27, // 20: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
+	28, // 21: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
+	29, // 22: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
+	31, // 23: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
+	33, // 24: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
+	2,  // 25: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 26: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 27: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 28: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 29: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 30: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 31: dona.v1.HostAdmin.ReleaseStore:output_type -> dona.v1.ReleaseStoreReply
+	13, // 32: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	16, // 33: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	18, // 34: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	20, // 35: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	22, // 36: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
+	25, // 37: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
+	26, // 38: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
+	26, // 39: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
+	30, // 40: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	32, // 41: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
+	34, // 42: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
+	25, // [25:43] is the sub-list for method output_type
+	7,  // [7:25] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -2304,14 +2401,14 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
-	file_dona_v1_host_proto_msgTypes[28].OneofWrappers = []any{}
+	file_dona_v1_host_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_host_proto_rawDesc), len(file_dona_v1_host_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,7 @@ const (
 	HostAdmin_TailPluginLogs_FullMethodName    = "/dona.v1.HostAdmin/TailPluginLogs"
 	HostAdmin_GetHost_FullMethodName           = "/dona.v1.HostAdmin/GetHost"
 	HostAdmin_AdoptStore_FullMethodName        = "/dona.v1.HostAdmin/AdoptStore"
+	HostAdmin_ReleaseStore_FullMethodName      = "/dona.v1.HostAdmin/ReleaseStore"
 	HostAdmin_CheckStore_FullMethodName        = "/dona.v1.HostAdmin/CheckStore"
 	HostAdmin_BackupStore_FullMethodName       = "/dona.v1.HostAdmin/BackupStore"
 	HostAdmin_CreateToken_FullMethodName       = "/dona.v1.HostAdmin/CreateToken"
@@ -103,7 +104,7 @@ type HostAdminClient interface {
 	// Audit: none.
 	GetHost(ctx context.Context, in *GetHostRequest, opts ...grpc.CallOption) (*HostStatus, error)
 	// Accepts a foreign store's contents as the current state and abandons any missing
-	// data.
+	// data. Clients keep their previous configuration until ReleaseStore.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
@@ -115,6 +116,16 @@ type HostAdminClient interface {
 	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
 	// written, the host retries and raises an alarm.
 	AdoptStore(ctx context.Context, in *AdoptStoreRequest, opts ...grpc.CallOption) (*HostStatus, error)
+	// Lets all hosts send configuration to clients again after an adoption. Does nothing
+	// if no adoption is waiting for it.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the reason exceeds 4 KiB or has control characters.
+	//
+	// Durability: durable.
+	//
+	// Audit: `store.release`.
+	ReleaseStore(ctx context.Context, in *ReleaseStoreRequest, opts ...grpc.CallOption) (*ReleaseStoreReply, error)
 	// Verifies every record and audit chain, and this host's archive segments, and lists
 	// the problems. Corrupt or missing segments are copied from other hosts if possible.
 	//
@@ -315,6 +326,16 @@ func (c *hostAdminClient) AdoptStore(ctx context.Context, in *AdoptStoreRequest,
 	return out, nil
 }
 
+func (c *hostAdminClient) ReleaseStore(ctx context.Context, in *ReleaseStoreRequest, opts ...grpc.CallOption) (*ReleaseStoreReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseStoreReply)
+	err := c.cc.Invoke(ctx, HostAdmin_ReleaseStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *hostAdminClient) CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CheckStoreReply)
@@ -499,7 +520,7 @@ type HostAdminServer interface {
 	// Audit: none.
 	GetHost(context.Context, *GetHostRequest) (*HostStatus, error)
 	// Accepts a foreign store's contents as the current state and abandons any missing
-	// data.
+	// data. Clients keep their previous configuration until ReleaseStore.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
@@ -511,6 +532,16 @@ type HostAdminServer interface {
 	// Audit: `store.adopt`, the first entry of the new generation. If it cannot be
 	// written, the host retries and raises an alarm.
 	AdoptStore(context.Context, *AdoptStoreRequest) (*HostStatus, error)
+	// Lets all hosts send configuration to clients again after an adoption. Does nothing
+	// if no adoption is waiting for it.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the reason exceeds 4 KiB or has control characters.
+	//
+	// Durability: durable.
+	//
+	// Audit: `store.release`.
+	ReleaseStore(context.Context, *ReleaseStoreRequest) (*ReleaseStoreReply, error)
 	// Verifies every record and audit chain, and this host's archive segments, and lists
 	// the problems. Corrupt or missing segments are copied from other hosts if possible.
 	//
@@ -659,6 +690,9 @@ func (UnimplementedHostAdminServer) GetHost(context.Context, *GetHostRequest) (*
 }
 func (UnimplementedHostAdminServer) AdoptStore(context.Context, *AdoptStoreRequest) (*HostStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method AdoptStore not implemented")
+}
+func (UnimplementedHostAdminServer) ReleaseStore(context.Context, *ReleaseStoreRequest) (*ReleaseStoreReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReleaseStore not implemented")
 }
 func (UnimplementedHostAdminServer) CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckStore not implemented")
@@ -811,6 +845,24 @@ func _HostAdmin_AdoptStore_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(HostAdminServer).AdoptStore(ctx, req.(*AdoptStoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HostAdmin_ReleaseStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HostAdminServer).ReleaseStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HostAdmin_ReleaseStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HostAdminServer).ReleaseStore(ctx, req.(*ReleaseStoreRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1032,6 +1084,10 @@ var HostAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AdoptStore",
 			Handler:    _HostAdmin_AdoptStore_Handler,
+		},
+		{
+			MethodName: "ReleaseStore",
+			Handler:    _HostAdmin_ReleaseStore_Handler,
 		},
 		{
 			MethodName: "CheckStore",

@@ -128,6 +128,7 @@ func (x *HostRecord) GetInstalled() *HostPlugins {
 type Adopted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Held          bool                   `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"` // clients get no configuration until an operator releases it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,6 +168,13 @@ func (x *Adopted) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *Adopted) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
 }
 
 // store/replicas: how many replicas a hard write waits for, as the host says that set
@@ -490,11 +498,12 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\aseen_ms\x18\x05 \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\aprocess\x18\x06 \x01(\tR\aprocess\x12 \n" +
 	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
-	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\")\n" +
+	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\"=\n" +
 	"\aAdopted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\" \n" +
+	"generation\x12\x12\n" +
+	"\x04held\x18\x02 \x01(\bR\x04held\" \n" +
 	"\bReplicas\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"*\n" +
 	"\x05Owner\x12!\n" +

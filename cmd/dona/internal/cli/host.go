@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -43,9 +42,14 @@ type connection struct {
 	withToken bool     // authenticated by an API token
 	addresses []string // of the target
 
+	resolver  *manual.Resolver
+	moving    sync.Mutex // held while changing hosts
+	preferred []string   // addresses, in the order in which they are tried
+
 	mu        sync.Mutex
-	dialErrs  map[string]error // by address: of the newest attempt; none after one that worked
-	handshake error            // of the newest attempt; nil after one that worked
+	dialed    map[string]string // the address that led to each remote IP address and port
+	dialErrs  map[string]error  // by address: of the newest attempt; none after one that worked
+	handshake error             // of the newest attempt; nil after one that worked
 }
 
 // hostAddress is what --host, DONA_HOST or the default says.
@@ -76,7 +80,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 	if a.timeout <= 0 {
 		return nil, usage("--timeout must be positive, such as 10s, got %s", a.timeout)
 	}
-	c := &connection{ctx: ctx, target: target, timeout: a.timeout, dialErrs: map[string]error{}}
+	c := &connection{ctx: ctx, target: target, timeout: a.timeout, dialed: map[string]string{}, dialErrs: map[string]error{}}
 	creds, perCall, err := a.authenticate(c)
 	if err != nil {
 		return nil, err
@@ -87,14 +91,12 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 	}
 	// The default policy goes through the addresses in turn, now and whenever the
 	// connection breaks, and does not wait long for one that is silent.
-	all := manual.NewBuilderWithScheme("dona")
-	var found resolver.State
-	for _, address := range c.addresses {
-		found.Addresses = append(found.Addresses, resolver.Address{Addr: address, ServerName: address})
-	}
-	all.InitialState(found)
-	c.conn, err = grpc.NewClient(all.Scheme()+":///hosts",
-		grpc.WithResolvers(all),
+	c.resolver, c.preferred = manual.NewBuilderWithScheme("dona"), c.addresses
+	c.resolver.InitialState(resolved(c.addresses))
+	c.conn, err = grpc.NewClient(c.resolver.Scheme()+":///hosts",
+		grpc.WithResolvers(c.resolver),
+		grpc.WithChainUnaryInterceptor(c.failOverUnary),
+		grpc.WithChainStreamInterceptor(c.failOverStream),
 		grpc.WithTransportCredentials(noting{creds, c}),
 		perCall,
 		grpc.WithContextDialer(c.dial),
@@ -107,7 +109,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 		return nil, usage("invalid --host %q: %v", target, err)
 	}
 	c.control, c.admin, c.pool = donav1.NewControlPlaneClient(c.conn), donav1.NewHostAdminClient(c.conn), controlplanev1.NewPoolAdminClient(c.conn)
-	if err := c.stand(); err != nil {
+	if err := c.stand(ctx); err != nil {
 		c.close()
 		return nil, err
 	}
@@ -146,13 +148,15 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	defer c.mu.Unlock()
 	if delete(c.dialErrs, address); err != nil {
 		c.dialErrs[address] = err
+	} else {
+		c.dialed[conn.RemoteAddr().String()] = address
 	}
 	return conn, err
 }
 
 // stand waits until a host has taken the connection, or none has.
-func (c *connection) stand() error {
-	ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
+func (c *connection) stand(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	c.conn.Connect()
 	for {

@@ -130,7 +130,7 @@ func (a *app) follow(c *connection, service string, see func(*donav1.StatusReply
 	operation := "watch of " + service
 	var answered bool
 	var lost time.Time
-	for {
+	for attempt := 1; ; attempt++ {
 		err := readStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
 			answered, lost = true, time.Time{}
 			return see(reply)
@@ -141,6 +141,8 @@ func (a *app) follow(c *connection, service string, see func(*donav1.StatusReply
 			return err
 		case c.ctx.Err() != nil:
 			return c.ctx.Err()
+		case lacksStore(err) && attempt < len(c.addresses):
+			continue // the connection has moved to the next host
 		case !answered || !passing(err):
 			return c.refused(operation, err)
 		}

@@ -25,7 +25,7 @@ const checkWait = 65 * time.Second
 
 func (a *app) storeCommand() *cobra.Command {
 	return group("store", "Inspect, check, back up, restore, compact and adopt the host's store",
-		a.storeInfoCommand(), a.storeCheckCommand(), a.storeAdoptCommand(), a.storeBackupCommand(), a.storeRestoreCommand(), a.storeCompactCommand())
+		a.storeInfoCommand(), a.storeCheckCommand(), a.storeAdoptCommand(), a.storeReleaseCommand(), a.storeBackupCommand(), a.storeRestoreCommand(), a.storeCompactCommand())
 }
 
 func (a *app) storeInfoCommand() *cobra.Command {
@@ -52,7 +52,8 @@ func (a *app) storeAdoptCommand() *cobra.Command {
 		Short: "Accept a foreign store's contents and give up the missing data",
 		Long: `Accept the contents of a foreign store: a Redis store that lost data or was restored
 from a backup. You must recreate any missing flags, policies and rollouts, so recover
-the data instead if you can. Run this against any one host that shares the store; the
+the data instead if you can. Clients keep their previous configuration until you run
+"dona store release". Run this against any one host that shares the store; the
 others follow. The caller and the reason are recorded in the audit log. If no host
 accepts connections, stop one and run "dona-host adopt" on its machine.
 
@@ -72,7 +73,8 @@ accepts connections, stop one and run "dona-host adopt" on its machine.
 				}
 				return a.answer(h, func() []string {
 					return slices.Concat([]string{"adopted the store with its current contents",
-						"warning: repeat every identity and token revocation that is newer than this data"},
+						"warning: repeat every identity and token revocation that is newer than this data",
+						"clients get no updates until you restore the configuration and run dona store release"},
 						a.style().Findings(nil, h.GetWarnings()), []string{""}, a.style().Host(h))
 				})
 			})
