@@ -2,6 +2,7 @@ package embedded
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
@@ -126,7 +127,29 @@ func Restore(dir string, backup io.Reader) error {
 
 // RestoreBackup is Restore that also reports what the backup contained. An archive-only
 // backup adds its files to dir and leaves any store there unchanged.
-func RestoreBackup(dir string, r io.Reader) (info BackupInfo, err error) {
+func RestoreBackup(dir string, r io.Reader) (BackupInfo, error) {
+	return withBackup(dir, r, true, func(fresh *os.File, f *file, st *state, extract func() error) error {
+		if err := extract(); err != nil {
+			return err
+		}
+		if err := errors.Join(fresh.Truncate(f.size()), fresh.Sync()); err != nil {
+			return err
+		}
+		st.revision = f.head.reserved + restoreGap
+		if _, err := f.write(st, newDirty(st.revision), st.revision, f.head.clock); err != nil {
+			return err
+		}
+		if err := os.Rename(fresh.Name(), filepath.Join(dir, dataName)); err != nil {
+			return err
+		}
+		return syncDir(dir)
+	})
+}
+
+// withBackup locks dir, copies a backup into it, verifies the copy and passes it to use,
+// along with a function that extracts the archive. An archive-only backup is just
+// extracted. needEmpty rejects any other backup if dir has a store.
+func withBackup(dir string, r io.Reader, needEmpty bool, use func(fresh *os.File, f *file, st *state, extract func() error) error) (info BackupInfo, err error) {
 	if err := datadir.Prepare(dir); err != nil {
 		return info, err
 	}
@@ -136,18 +159,24 @@ func RestoreBackup(dir string, r io.Reader) (info BackupInfo, err error) {
 	}
 	defer unlock()
 	path, in := filepath.Join(dir, dataName), bufio.NewReader(r)
-	if start, _ := in.Peek(len(backup.Magic)); string(start) != backup.Magic {
-		if _, err := os.Lstat(path); err == nil {
+	if start, _ := in.Peek(pageHeader + metaSize); !bytes.HasPrefix(start, []byte(backup.Magic)) {
+		if _, err := os.Lstat(path); err == nil && needEmpty {
 			return info, refuse("%s exists; move it elsewhere before restoring a backup", path)
-		} else if !errors.Is(err, fs.ErrNotExist) {
+		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return info, err
+		}
+		// Reject an unrelated file before copying it.
+		if len(start) == pageHeader+metaSize {
+			if _, err := parseBoltHead(start); err != nil {
+				return info, refuse("backup: first meta page: %w", err)
+			}
 		}
 	}
 	fresh, err := os.OpenFile(filepath.Join(dir, freshName), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
 		return info, err
 	}
-	defer os.Remove(fresh.Name()) // already renamed on success
+	defer os.Remove(fresh.Name()) // unless use has renamed it
 	defer fresh.Close()
 	if _, err := io.Copy(fresh, in); err != nil {
 		return info, err
@@ -156,38 +185,22 @@ func RestoreBackup(dir string, r io.Reader) (info BackupInfo, err error) {
 	if err != nil {
 		return info, refuse("backup: %w", err)
 	}
+	extract := func() error {
+		if !info.Archive {
+			return nil
+		}
+		return backup.Extract(tail, dir)
+	}
 	if !info.Store {
-		return info, backup.Extract(tail, dir)
+		return info, extract()
 	}
-	if err := restoreStore(dir, fresh, tail, info.Archive); err != nil {
-		return info, err
-	}
-	if err := os.Rename(fresh.Name(), path); err != nil {
-		return info, err
-	}
-	return info, syncDir(dir)
-}
-
-// restoreStore turns a copy of a backup into a store. It extracts nothing until the
-// whole backup is verified.
-func restoreStore(dir string, fresh *os.File, tail *io.SectionReader, archive bool) error {
 	if err := verify(fresh.Name()); err != nil {
-		return refuse("backup: %w", err)
+		return info, refuse("backup: %w", err)
 	}
 	f, st, err := load(fresh.Name())
 	if err != nil {
-		return refuse("backup: %w", err)
+		return info, refuse("backup: %w", err)
 	}
 	defer f.db.Close()
-	if archive {
-		if err := backup.Extract(tail, dir); err != nil {
-			return err
-		}
-	}
-	if err := errors.Join(fresh.Truncate(f.size()), fresh.Sync()); err != nil {
-		return err
-	}
-	st.revision = f.head.reserved + restoreGap
-	_, err = f.write(st, newDirty(st.revision), st.revision, f.head.clock)
-	return err
+	return info, use(fresh, f, st, extract)
 }

@@ -75,3 +75,11 @@ func TestReadFile(t *testing.T) {
 		t.Error("a directory that is not there is read")
 	}
 }
+
+func TestRestoreRejectsAnUnrelatedFileBeforeCopyingIt(t *testing.T) {
+	zeros := bytes.NewReader(make([]byte, 1<<20))
+	err := embedded.Restore(filepath.Join(t.TempDir(), "data"), zeros)
+	if read := zeros.Size() - int64(zeros.Len()); !errors.Is(err, store.ErrRefused) || read > 4096 {
+		t.Errorf("after reading %d bytes: %v", read, err)
+	}
+}

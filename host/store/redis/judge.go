@@ -73,6 +73,8 @@ func judge(s seen, f found, runID string) (verdict, string, error) {
 	none := s == seen{}
 	known := fmt.Sprintf("%s has seen generation %d up to revision %d", who, s.Generation, s.Revision)
 	switch {
+	case f.Format == restoringFormat:
+		return foreign, "", errRestoring
 	case f.Damaged != "":
 		return foreign, f.Damaged, nil
 	case !f.Exists && f.Remains:

@@ -32,6 +32,8 @@ var (
 	attendSource string
 	//go:embed install.lua
 	installSource string
+	//go:embed restore.lua
+	restoreSource string
 
 	commitScript  = redis.NewScript(headSource + forceSource + commitSource)
 	readScript    = redis.NewScript(headSource + clockSource + readSource)
@@ -39,6 +41,7 @@ var (
 	markScript    = redis.NewScript(headSource + clockSource + forceSource + markSource)
 	attendScript  = redis.NewScript(headSource + forceSource + attendSource)
 	installScript = redis.NewScript(forceSource + installSource)
+	restoreScript = redis.NewScript(forceSource + restoreSource)
 )
 
 // keys names what is ours on the server. All keys carry the same tag, so that a

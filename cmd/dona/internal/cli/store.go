@@ -290,64 +290,6 @@ func (c *connection) receiveBackup(w io.Writer, archiveOnly bool, found *finding
 	return 0, "", c.refused("backup", err)
 }
 
-func (a *app) storeRestoreCommand() *cobra.Command {
-	var dir string
-	cmd := &cobra.Command{
-		Use:   "restore FILE --data-dir DIR",
-		Short: "Restore the embedded store of a stopped host from a backup",
-		Long: `Restore an embedded store from a backup. Stop the host and move the old store out of the
-way first. The backup is verified as at host startup. Its revision is increased by 2^32
-so that no version is reused and clients accept the restored state as newer.
-
-  mv /var/lib/dona/store.db /var/lib/dona/store.db.old
-  dona store restore backup.db --data-dir /var/lib/dona
-
-For Redis, install the dump as appendonly.aof and start the server. If a host reports
-a foreign store, run "dona store adopt" against it. Restoring an --archive-only backup adds its
-segments to DIR and changes nothing else.`,
-		Args: positional("FILE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if dir == "" {
-				return usage("--data-dir is required: specify the host's data directory")
-			}
-			var got backupContents
-			if err := a.busy(saying("restoring "+args[0]), func() (err error) {
-				got, err = restoreOffline(cmd.Context(), args[0], dir)
-				return err
-			}); err != nil {
-				return err
-			}
-			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
-			if !got.Archive {
-				archive = "this backup does not include the audit archive; copy segments/ separately"
-			}
-			var lines []string
-			if got.Store {
-				lines = append(lines, fmt.Sprintf("restored %s into %s", args[0], filepath.Join(dir, "store.db")))
-			}
-			lines = append(lines, archive)
-			for _, key := range []string{"ca", "attestation.key"} {
-				if _, err := os.Stat(filepath.Join(dir, key)); err != nil {
-					lines = append(lines, filepath.Join(dir, key)+" is missing: backups contain no keys, so copy it first if the host had one")
-				}
-			}
-			if got.Store {
-				lines = append(lines, "start the host once its keys are in place")
-			}
-			return a.completed("restore", got.findings, map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles}, lines...)
-		},
-	}
-	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
-	return cmd
-}
-
-// backupContents extends embedded.BackupInfo, which does not build on Windows.
-type backupContents struct {
-	Store, Archive bool
-	ArchiveFiles   int
-	findings
-}
-
 func (a *app) storeCompactCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{

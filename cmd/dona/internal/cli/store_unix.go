@@ -10,12 +10,15 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/host/store/redis"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -69,19 +72,35 @@ func checkArchiveBackup(ctx context.Context, s store.Store, files map[string]*io
 	})
 }
 
-func restoreOffline(ctx context.Context, file, dir string) (backupContents, error) {
+// restoreOffline restores into the embedded store in dir, or into the store that a host's
+// configuration file specifies.
+func restoreOffline(ctx context.Context, file, dir, configFile string) (got backupContents, err error) {
+	restore := func(r io.Reader) (embedded.BackupInfo, error) { return embedded.RestoreBackup(dir, r) }
+	read := func(fn func(store.Store) error) error { return embedded.ReadDir(dir, fn) }
+	if configFile != "" {
+		c, err := config.Load(configFile, os.Environ(), nil)
+		if err != nil {
+			return got, configuration("--config: %v", err)
+		}
+		if dir = c.DataDir; c.Store != "embedded" {
+			got.redis = c.Store
+			o := redis.Options{Target: c.Redis, Replicas: c.RedisReplicas, Dir: dir, CallTimeout: 30 * time.Second}
+			restore = func(r io.Reader) (embedded.BackupInfo, error) { return redis.RestoreBackup(ctx, o, r) }
+			read = func(fn func(store.Store) error) error { return readRedis(ctx, o, fn) }
+		}
+	}
 	f, err := os.Open(file)
 	if err != nil {
-		return backupContents{}, usage("cannot read FILE: %v", err)
+		return got, usage("cannot read FILE: %v", err)
 	}
 	defer func() { _ = f.Close() }()
-	info, err := embedded.RestoreBackup(dir, f)
+	info, err := restore(f)
 	if err != nil {
-		return backupContents{}, storeFailed("restore", err)
+		return got, storeFailed("restore", err)
 	}
 	var found audit.Findings
 	if info.Store {
-		err = embedded.ReadDir(dir, func(s store.Store) (err error) {
+		err = read(func(s store.Store) (err error) {
 			if info.Archive {
 				found, err = checkArchiveDir(ctx, s, dir)
 			}
@@ -91,10 +110,30 @@ func restoreOffline(ctx context.Context, file, dir string) (backupContents, erro
 	} else {
 		found, err = checkArchiveDir(ctx, nil, dir)
 	}
-	if err != nil {
+	if errors.Is(err, store.ErrForeign) {
+		found.Warnings = append(found.Warnings, "hosts have used this Redis before, so they report a foreign store until you run dona store adopt")
+	} else if err != nil {
 		found.Problems = append(found.Problems, "cannot check the restored data: "+err.Error())
 	}
-	return backupContents{info.Store, info.Archive, info.ArchiveFiles, findings(found)}, nil
+	got.Store, got.Archive, got.ArchiveFiles, got.findings, got.dataDir = info.Store, info.Archive, info.ArchiveFiles, findings(found), dir
+	return got, nil
+}
+
+// readRedis opens a Redis store without recording that in the host's data directory.
+func readRedis(ctx context.Context, o redis.Options, fn func(store.Store) error) (err error) {
+	if o.Dir, err = os.MkdirTemp(o.Dir, ".restore"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(o.Dir)
+	s, err := redis.Open(ctx, o)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if _, err := s.LogNames(ctx); err != nil { // reports a foreign store
+		return err
+	}
+	return fn(s)
 }
 
 func compactOffline(dir string) (before, after int64, err error) {

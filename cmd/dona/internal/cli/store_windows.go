@@ -12,7 +12,7 @@ func checkOffline(context.Context, string, string, string) (*donav1.CheckStoreRe
 	return nil, errNoHosts
 }
 
-func restoreOffline(context.Context, string, string) (backupContents, error) {
+func restoreOffline(context.Context, string, string, string) (backupContents, error) {
 	return backupContents{}, errNoHosts
 }
 
