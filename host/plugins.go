@@ -145,16 +145,15 @@ func (s *strategies) check(ctx context.Context, name string, config *structpb.St
 
 // probes is the checker's way to probe plugins.
 type probes struct {
-	facade       *probe.Facade
-	host         *plugins.Host
-	inconclusive inconclusive
+	facade *probe.Facade
+	host   *plugins.Host
 }
 
 var _ check.Prober = (*probes)(nil)
 
 func (h *Host) newProbes() *probes {
 	p := &probes{facade: probe.New(h.plugins), host: h.plugins}
-	h.alarms.Poll("plugins", func() []string { return append(quarantineAlarms(h.plugins), p.inconclusive.alarms(time.Now())...) })
+	h.alarms.Poll("plugins", func() []string { return quarantineAlarms(h.plugins) })
 	return p
 }
 
@@ -163,9 +162,7 @@ func (p *probes) Check(ctx context.Context, name string, config *structpb.Struct
 	if err := p.host.Ensure(plugins.KindProbe, name); err != nil {
 		return probe.Observation{}, err
 	}
-	o, err := p.facade.Check(ctx, name, config, req)
-	p.inconclusive.observe(checkedTarget{name, req.GetEndpointAddress() + req.GetProxy().GetProxyId(), req.GetLevel()}, o, time.Now())
-	return o, err
+	return p.facade.Check(ctx, name, config, req)
 }
 
 // Names implements check.Namer.

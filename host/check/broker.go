@@ -145,6 +145,7 @@ type Broker struct {
 	o       Options
 	log     hclog.Logger
 	metrics *metrics
+	streaks streaks
 
 	syncMu  sync.Mutex // serializes sync and guards the next two fields
 	synced  map[group]syncState
@@ -173,7 +174,7 @@ func New(o Options) *Broker {
 		o.Window = limits.CheckWindow
 	}
 	return &Broker{o: o, log: o.Logger, metrics: newMetrics(o.Registerer), synced: map[group]syncState{}, alarms: map[group]string{}, tallies: map[group]tallied{},
-		backlogs: map[group]backlog{}, planeTurns: map[string]uint64{}}
+		backlogs: map[group]backlog{}, planeTurns: map[string]uint64{}, streaks: streaks{all: map[attempt]streak{}}}
 }
 
 // Rules are what the broker checks and judges by.

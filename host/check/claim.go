@@ -321,11 +321,13 @@ func (c *claiming) may(o *offer, t *statev1.Check) bool {
 	interval := milliseconds(c.o.Rules.Interval)
 	late := t.Token != "" // somebody's lease ran out
 	switch by := t.GetHealth().GetBy(); {
-	case o.second && len(by) == 1 && by[0] == c.Checker && c.now < t.DueMs+interval:
+	case slices.Contains(t.Tried, c.Checker) && c.now < t.DueMs+interval:
+		return false // handed over after an inconclusive result
+	case len(by) == 1 && by[0] == c.Checker && c.now < t.DueMs+interval && c.anotherOpinion(o, t):
 		return false // a second opinion is asked of somebody else, for a while
 	case late && o.spare && t.Holder == c.Checker && c.now < t.LeaseMs+interval:
 		return false // and so is what it did not come to
-	case o.yields && !late && c.now < t.DueMs+milliseconds(c.o.Rules.round()):
+	case o.yields && !late && c.now < t.DueMs+milliseconds(c.o.Rules.round()) && !c.handedToHosts(o, t):
 		return false
 	}
 	return true

@@ -110,7 +110,7 @@ func (b *Broker) word(tx store.Tx, margins brakeMargins, g group, t *statev1.Che
 	if err != nil {
 		return w, err
 	}
-	w.Checkers, w.Doubted = judges(live, how.Probe, how.level()), map[string]int64{}
+	w.Checkers, w.Doubted = judges(without(live, t.Tried), how.Probe, how.level()), map[string]int64{}
 	for id, c := range live {
 		if c.DoubtedMs != 0 {
 			w.Doubted[id] = c.DoubtedMs

@@ -72,8 +72,9 @@ func (b *Broker) Report(ctx context.Context, checker string, reports []Report) (
 // take takes the reports of a checker that may report.
 func (b *Broker) take(ctx context.Context, checker string, reports []Report, may func(store.ReadTx) error) ([]Receipt, error) {
 	var receipts []Receipt
+	var now time.Time
 	err := b.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
-		receipts = make([]Receipt, 0, len(reports))
+		receipts, now = make([]Receipt, 0, len(reports)), tx.Now()
 		if err := may(tx); err != nil {
 			return err
 		}
@@ -106,6 +107,7 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 	crash.Point("check.after-report") // it counts, and the checker does not know
 	for i, r := range receipts {
 		if r.Accepted {
+			b.streaks.observe(checker, reports[i], now)
 			b.metrics.observations.WithLabelValues(resultWord(reports[i].Result)).Inc()
 		} else {
 			b.metrics.refused.WithLabelValues(r.Reason).Inc()
@@ -176,6 +178,11 @@ func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Rep
 	}
 	t.Token, t.Holder, t.LeaseMs, t.Windowed, t.Capped, t.Cap = "", "", 0, false, false, ""
 	t.DueMs = now + milliseconds(b.drawn(next))
+	if again, err := handOver(tx, plane, t, checker, r); err != nil {
+		return nil, "", err
+	} else if again {
+		t.DueMs = now
+	}
 	if err := saveCheck(tx, p, t); err != nil {
 		return nil, "", err
 	}
@@ -223,7 +230,7 @@ func (b *Broker) drawn(d time.Duration) time.Duration {
 }
 
 var results = map[controlplanev1.HealthObservation_Result]string{
-	success: "success", failure: "failure", controlplanev1.HealthObservation_RESULT_INCONCLUSIVE: "inconclusive",
+	success: "success", failure: "failure", inconclusive: "inconclusive",
 }
 
 func resultWord(r controlplanev1.HealthObservation_Result) string { return results[r] }

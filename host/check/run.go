@@ -75,7 +75,9 @@ func (b *Broker) forget(ctx context.Context) error {
 // judge looks at the scopes where something fails.
 func (b *Broker) judge(ctx context.Context) error {
 	var troubled []group
+	var now time.Time
 	if err := b.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		now = tx.Now()
 		troubled, err = b.troubled(tx)
 		return err
 	}); err != nil {
@@ -113,6 +115,7 @@ func (b *Broker) judge(ctx context.Context) error {
 	if err := b.unprobed(ctx, alarms); err != nil {
 		return err
 	}
+	b.streaks.addAlarms(alarms, now)
 	b.tell(alarms)
 	return errors.Join(damage, b.doubt(ctx, tallies))
 }
@@ -206,7 +209,6 @@ func (b *Broker) scene(tx store.ReadTx, g group) (*scene, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.Checkers = judges(live, how.Probe, how.level())
 	for id, c := range live {
 		if c.DoubtedMs != 0 {
 			s.Doubted[id] = c.DoubtedMs
@@ -221,7 +223,13 @@ func (b *Broker) scene(tx store.ReadTx, g group) (*scene, error) {
 			return nil, nil // sync begins it anew
 		}
 		s.Members = append(s.Members, Member{ID: id, Health: c.Health})
+		if c.GetHealth().GetFailures() > 0 { // a checker that cannot run the probe confirms nothing
+			for _, checker := range c.Unable {
+				delete(live, checker)
+			}
+		}
 	}
+	s.Checkers = judges(live, how.Probe, how.level())
 	return s, nil
 }
 

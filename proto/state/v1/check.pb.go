@@ -35,15 +35,17 @@ type Check struct {
 	RegisteredMs int64  `protobuf:"varint,5,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"` // of the target's registration
 	Asked        []byte `protobuf:"bytes,6,opt,name=asked,proto3" json:"asked,omitempty"`                                    // digest of the probe and its configuration
 	// The task.
-	DueMs         int64  `protobuf:"varint,7,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
-	Generation    uint64 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                            // of claims
-	Token         string `protobuf:"bytes,9,opt,name=token,proto3" json:"token,omitempty"`                                       // of the lease; empty = not leased
-	Holder        string `protobuf:"bytes,10,opt,name=holder,proto3" json:"holder,omitempty"`                                    // the checker that holds it
-	IssuedMs      int64  `protobuf:"varint,11,opt,name=issued_ms,json=issuedMs,proto3" json:"issued_ms,omitempty"`               // when it was claimed
-	LeaseMs       int64  `protobuf:"varint,12,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                  // end of the lease
-	ReportedToken string `protobuf:"bytes,13,opt,name=reported_token,json=reportedToken,proto3" json:"reported_token,omitempty"` // of the lease that was reported last
-	ReportedBy    string `protobuf:"bytes,14,opt,name=reported_by,json=reportedBy,proto3" json:"reported_by,omitempty"`
-	Windowed      bool   `protobuf:"varint,17,opt,name=windowed,proto3" json:"windowed,omitempty"` // the lease is in index check-held/<holder>
+	DueMs         int64    `protobuf:"varint,7,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	Generation    uint64   `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                            // of claims
+	Token         string   `protobuf:"bytes,9,opt,name=token,proto3" json:"token,omitempty"`                                       // of the lease; empty = not leased
+	Holder        string   `protobuf:"bytes,10,opt,name=holder,proto3" json:"holder,omitempty"`                                    // the checker that holds it
+	IssuedMs      int64    `protobuf:"varint,11,opt,name=issued_ms,json=issuedMs,proto3" json:"issued_ms,omitempty"`               // when it was claimed
+	LeaseMs       int64    `protobuf:"varint,12,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                  // end of the lease
+	ReportedToken string   `protobuf:"bytes,13,opt,name=reported_token,json=reportedToken,proto3" json:"reported_token,omitempty"` // of the lease that was reported last
+	ReportedBy    string   `protobuf:"bytes,14,opt,name=reported_by,json=reportedBy,proto3" json:"reported_by,omitempty"`
+	Tried         []string `protobuf:"bytes,26,rep,name=tried,proto3" json:"tried,omitempty"`        // checkers whose result in this round was inconclusive
+	Unable        []string `protobuf:"bytes,27,rep,name=unable,proto3" json:"unable,omitempty"`      // tried, as it was at the last conclusive result
+	Windowed      bool     `protobuf:"varint,17,opt,name=windowed,proto3" json:"windowed,omitempty"` // the lease is in index check-held/<holder>
 	// What is checked of a proxy; an endpoint has none of it.
 	ProxyId       string        `protobuf:"bytes,18,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
 	Level         v1.CheckLevel `protobuf:"varint,19,opt,name=level,proto3,enum=controlplane.v1.CheckLevel" json:"level,omitempty"`
@@ -185,6 +187,20 @@ func (x *Check) GetReportedBy() string {
 		return x.ReportedBy
 	}
 	return ""
+}
+
+func (x *Check) GetTried() []string {
+	if x != nil {
+		return x.Tried
+	}
+	return nil
+}
+
+func (x *Check) GetUnable() []string {
+	if x != nil {
+		return x.Unable
+	}
+	return nil
 }
 
 func (x *Check) GetWindowed() bool {
@@ -869,7 +885,7 @@ var File_state_v1_check_proto protoreflect.FileDescriptor
 
 const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xc4\x05\n" +
+	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xf2\x05\n" +
 	"\x05Check\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
@@ -888,7 +904,9 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\blease_ms\x18\f \x01(\x03R\aleaseMs\x12%\n" +
 	"\x0ereported_token\x18\r \x01(\tR\rreportedToken\x12\x1f\n" +
 	"\vreported_by\x18\x0e \x01(\tR\n" +
-	"reportedBy\x12\x1a\n" +
+	"reportedBy\x12\x14\n" +
+	"\x05tried\x18\x1a \x03(\tR\x05tried\x12\x16\n" +
+	"\x06unable\x18\x1b \x03(\tR\x06unable\x12\x1a\n" +
 	"\bwindowed\x18\x11 \x01(\bR\bwindowed\x12\x19\n" +
 	"\bproxy_id\x18\x12 \x01(\tR\aproxyId\x121\n" +
 	"\x05level\x18\x13 \x01(\x0e2\x1b.controlplane.v1.CheckLevelR\x05level\x12\x18\n" +
