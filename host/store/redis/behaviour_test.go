@@ -414,7 +414,7 @@ func TestEviction(t *testing.T) {
 	o.Probe = 10 * time.Millisecond
 	s := open(t, o)
 	must(t, put(s, store.Hard, "k", "v"))
-	server.Do("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+	server.Do("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
 	redistest.Await(t, "the store refuses the server", func() bool { return strings.Contains(state(s), "noeviction") })
 	if err := put(s, store.Soft, "k", "w"); !errors.Is(err, store.ErrRefused) {
 		t.Errorf("a write: %v", err)

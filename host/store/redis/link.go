@@ -220,8 +220,9 @@ func (s *server) settings(config *redis.MapStringStringCmd, memory, persistence 
 	if s.appendOnly == "" {
 		s.appendOnly = map[string]string{"1": "yes", "0": "no"}[infoField(persistence.Val(), "aof_enabled")]
 	}
-	if s.eviction != "noeviction" {
-		return fmt.Errorf("%w: the server's maxmemory-policy is %.32q, so it may evict store keys; set it to noeviction", store.ErrRefused, s.eviction)
+	// The volatile policies evict only keys that expire, and none of the store's does.
+	if s.eviction != "noeviction" && !strings.HasPrefix(s.eviction, "volatile-") {
+		return fmt.Errorf("%w: the server's maxmemory-policy is %.32q, so it may evict store keys; set it to noeviction or a volatile-* policy", store.ErrRefused, s.eviction)
 	}
 	return nil
 }

@@ -240,3 +240,22 @@ func TestMaxmemory(t *testing.T) {
 		}
 	})
 }
+
+// Managed services default to volatile-lru.
+func TestVolatilePoliciesEvictNothing(t *testing.T) {
+	for _, policy := range []string{"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"} {
+		server := startSafe(t, "redis", "maxmemory-policy", policy)
+		s := open(t, options(t, url(server), newCluster()))
+		must(t, s.Update(t.Context(), store.Hard, func(tx store.Tx) error {
+			_, err := tx.Append("log", []byte("entry"))
+			return errors.Join(err, tx.Put("k", []byte("v")), tx.IndexPut("index", "member", 1))
+		}))
+		keys := server.Do("DBSIZE")
+		server.Do("SET", "cached", "value", "EX", 3600)
+		server.Do("CONFIG", "SET", "maxmemory", "1")
+		redistest.Await(t, "the expiring key is evicted", func() bool { return server.Do("EXISTS", "cached") == int64(0) })
+		if left := server.Do("DBSIZE"); left != keys {
+			t.Errorf("%s left %v of %v keys", policy, left, keys)
+		}
+	}
+}
