@@ -121,7 +121,8 @@ func TestSecuredHost(t *testing.T) {
 		{"liveness for everyone", anonymous, "https://" + r.http + "/healthz", 200},
 		{"readiness for everyone", anonymous, "https://" + r.http + "/readyz", 200},
 		{"metrics for nobody", anonymous, "https://" + r.http + "/metrics", 401},
-		{"metrics for who is known", clientTLS(ca.Source("/svc/web")), "https://" + r.http + "/metrics", 200},
+		{"metrics for an admin", clientTLS(ca.Source("/admin/ann")), "https://" + r.http + "/metrics", 200},
+		{"no metrics for a workload", clientTLS(ca.Source("/svc/web")), "https://" + r.http + "/metrics", 403},
 		{"a stranger", clientTLS(svidtest.Source{SVID: svidtest.NewCA(t, domain).Issue("/admin/ann"), Bundle: ca.Bundle()}), "https://" + r.http + "/healthz", 0},
 		{"TLS 1.2", old, "https://" + r.http + "/healthz", 0},
 		{"plaintext", nil, "http://" + r.http + "/healthz", 400},
@@ -202,7 +203,7 @@ func TestMetricsOutliveNoCertificate(t *testing.T) {
 		return resp.StatusCode, reused
 	}
 	until(t, "metrics", func() bool { // before it has expired: the machine may stand still
-		svid = ca.Source("/svc/web", svidtest.Lasting(3*time.Second))
+		svid = ca.Source("/admin/ann", svidtest.Lasting(3*time.Second))
 		client = &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS(svid)}, Timeout: 10 * time.Second}
 		defer client.CloseIdleConnections()
 		code, _ := get()

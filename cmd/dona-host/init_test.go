@@ -256,8 +256,9 @@ func TestInit(t *testing.T) {
 	if code != exitConfig {
 		t.Errorf("a password in the URL ends with %d: %s", code, bad)
 	}
-	web2 := &http.Client{Transport: &http.Transport{TLSClientConfig: web.tls(), DisableKeepAlives: true}}
-	resp, err := web2.Get("https://" + p.http + "/metrics")
+	operator := parsed(t, read("cert.pem"), read("key.pem"), read("bundle.pem"))
+	scraper := &http.Client{Transport: &http.Transport{TLSClientConfig: operator.tls(), DisableKeepAlives: true}}
+	resp, err := scraper.Get("https://" + p.http + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}

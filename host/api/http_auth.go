@@ -105,8 +105,8 @@ func (g *guard) watchCredential(r *http.Request) context.Context {
 	return gone
 }
 
-// ProtectMetrics requires a credential. Deployers are denied, because metrics
-// describe every service. Load shedding does not apply.
+// ProtectMetrics admits only admins and viewers, because metrics describe every
+// service. Load shedding does not apply.
 func (e *Edge) ProtectMetrics(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch c, err := e.guard.authenticate(r); {
@@ -116,10 +116,8 @@ func (e *Edge) ProtectMetrics(next http.Handler) http.Handler {
 			http.Error(w, status.Convert(err).Message(), http.StatusUnauthorized)
 		case err != nil:
 			http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
-		case c.may([]Role{Evaluator}):
-			http.Error(w, "an evaluator may not read metrics; use a viewer token", http.StatusForbidden)
-		case c.isDeployer():
-			http.Error(w, "a deployer may not read metrics; use a viewer token", http.StatusForbidden)
+		case !c.may([]Role{Admin, Viewer}):
+			http.Error(w, "only admins and viewers may read metrics; use a viewer token", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
 		}

@@ -184,7 +184,7 @@ func TestRESTAndMetricsPermissions(t *testing.T) {
 	cases := map[string][4]int{ // 400 and 404 come from the handlers
 		"/admin/ann": {200, 400, 404, 200}, s.newToken("admin").Token: {200, 400, 404, 200}, extractionToken: {200, 400, 404, 401},
 		s.newToken("viewer").Token: {200, 403, 403, 200}, s.newToken("deployer", "web").Token: {403, 403, 403, 403},
-		"/svc/web": {401, 401, 401, 200}, "/prod/worker/w1": {401, 401, 401, 200}, "/prod/checker/c1": {401, 401, 401, 200}, "/host/h2": {401, 401, 401, 200},
+		"/svc/web": {401, 401, 401, 403}, "/prod/worker/w1": {401, 401, 401, 403}, "/prod/checker/c1": {401, 401, 401, 403}, "/host/h2": {401, 401, 401, 403},
 		"/no/role": {401, 401, 401, 401}, "wrong": {401, 401, 401, 401}, "": {401, 401, 401, 401},
 	}
 	for credential, want := range cases {
