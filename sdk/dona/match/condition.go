@@ -8,8 +8,8 @@ import (
 )
 
 // Compiler prepares the conditions of one flag, which share the limit of MaxPatterns.
-// The zero value is ready.
-type Compiler struct{ steps int }
+// The zero value is ready. Prepare all conditions before using their matchers.
+type Compiler struct{ stepsLeft *int }
 
 // Condition prepares the operator and values of a condition on an attribute. It does not
 // apply negation.
@@ -22,11 +22,14 @@ func (c *Compiler) Condition(condition *donav1.Condition) (*Matcher, *Error) {
 	if m.fold && op > donav1.Condition_OPERATOR_CONTAINS && op != donav1.Condition_OPERATOR_MATCHES {
 		return nil, &Error{"ignore_case", "applies only to string operators, not to " + name(op)}
 	}
-	left := MaxPatterns - c.steps
-	if err := m.addAll(values, &left); err != nil {
+	if c.stepsLeft == nil {
+		c.stepsLeft = new(MaxPatterns)
+	}
+	before := *c.stepsLeft
+	if err := m.addAll(values, c.stepsLeft); err != nil {
+		*c.stepsLeft = before
 		return nil, err
 	}
-	c.steps = MaxPatterns - left
 	if membership(op) {
 		m.addStrings(values)
 		m.addScalars(values)

@@ -60,15 +60,16 @@ const (
 
 // Matcher is a prepared rule. It is immutable and safe for concurrent use.
 type Matcher struct {
-	operator donav1.Condition_Operator
-	fold     bool
-	texts    []string
-	numbers  []number
-	versions []semver.Version
-	prefixes []netip.Prefix
-	patterns []*regexp.Regexp
-	times    []time.Time
-	set      map[string]struct{} // of IN and NOT_IN, instead of many texts
+	operator  donav1.Condition_Operator
+	fold      bool
+	texts     []string
+	numbers   []number
+	versions  []semver.Version
+	prefixes  []netip.Prefix
+	patterns  []*regexp.Regexp
+	stepsLeft *int // of MaxPatterns; shared by the matchers of a flag
+	times     []time.Time
+	set       map[string]struct{} // of IN and NOT_IN, instead of many texts
 	scalars
 }
 
@@ -207,7 +208,7 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 		if wrong != "" {
 			return fmt.Sprintf("is %s: %s", quote(v), wrong)
 		}
-		m.patterns = append(m.patterns, p)
+		m.patterns, m.stepsLeft = append(m.patterns, p), left
 	case donav1.Condition_OPERATOR_BEFORE, donav1.Condition_OPERATOR_AFTER:
 		t, ok := parseTime(v)
 		if !ok {
@@ -229,6 +230,8 @@ func (m *Matcher) Takes() string {
 		return "an IP address"
 	case m.times != nil:
 		return "a date or an RFC 3339 time"
+	case m.patterns != nil:
+		return fmt.Sprintf("a string of at most %d bytes", maxPatternWork/max(MaxPatterns-*m.stepsLeft, 1))
 	}
 	return "a string"
 }
@@ -266,6 +269,9 @@ func (m *Matcher) Text(s string) Verdict {
 			}
 		}
 	case donav1.Condition_OPERATOR_MATCHES:
+		if m.tooLong(s) {
+			return WrongType
+		}
 		for _, p := range m.patterns {
 			if p.MatchString(s) {
 				return Matched

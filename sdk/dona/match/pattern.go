@@ -7,6 +7,16 @@ import (
 	"regexp/syntax"
 )
 
+// maxPatternWork bounds the steps of all patterns of a flag times the length of an
+// attribute, which is what evaluating the flag costs at worst. 2 KiB always fit.
+const maxPatternWork = MaxPatterns * 2048
+
+// tooLong reports whether matching s would exceed maxPatternWork. Such an attribute is
+// treated like one of the wrong type, so that it cannot satisfy a negated condition.
+func (m *Matcher) tooLong(s string) bool {
+	return int64(len(s))*int64(MaxPatterns-*m.stepsLeft) > maxPatternWork
+}
+
 // parsePattern compiles an RE2 pattern when its program is not longer than left, and
 // takes its length off.
 func parsePattern(s string, left *int) (p *regexp.Regexp, wrong string) {
