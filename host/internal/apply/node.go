@@ -28,10 +28,29 @@ func plainNode(s string) *yaml.Node { return &yaml.Node{Kind: yaml.ScalarNode, V
 // block scalars, which do not preserve all whitespace.
 func stringNode(s string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
-	if _, err := units.Bool(s); err == nil || s == "<<" || strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
+	if _, err := units.Bool(s); err == nil || s == "<<" || strings.ContainsFunc(s, invisible) {
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	return n
+}
+
+// invisible reports whether a character could hide or reorder text on a reviewer's screen.
+func invisible(r rune) bool {
+	return !unicode.IsPrint(r) || unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r)
+}
+
+// escapeInvisible escapes what the YAML encoder does not, such as bidirectional controls.
+// stringNode has put all such characters inside double quotes.
+func escapeInvisible(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		if r > unicode.MaxASCII && invisible(r) {
+			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
 }
 
 // jsonNode converts a decoded JSON value.
@@ -103,7 +122,7 @@ func render(c codec) string {
 	encoder.SetIndent(2)
 	_ = encoder.Encode(c.write()) // fails only on invalid UTF-8, which protobuf strings exclude
 	_ = encoder.Close()
-	return out.String()
+	return escapeInvisible(out.String())
 }
 
 // child returns an entry of a mapping or a numbered item of a list, or nil.
