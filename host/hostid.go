@@ -6,19 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // hostID names this host in audit entries and leases. It stays with the data
 // directory.
 func hostID(dataDir string) (string, error) {
 	name := filepath.Join(dataDir, "host.id")
-	text, err := os.ReadFile(name)
+	text, err := textfile.ReadRaw(name)
 	if err == nil {
 		id := strings.TrimSpace(string(text))
 		if _, err := hex.DecodeString(id); err != nil || len(id) != 16 {

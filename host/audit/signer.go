@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/store/datadir"
 	"github.com/dodona-project/dodona/sdk/attest"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // A Signer holds the key that reports are signed with. Safe for concurrent use.
@@ -43,7 +44,7 @@ func OpenSigner(file string, create bool) (*Signer, error) {
 	if err := datadir.CheckFile(file); err != nil {
 		return nil, err
 	}
-	text, err := os.ReadFile(file)
+	text, err := textfile.ReadRaw(file)
 	if err != nil {
 		return nil, rejectKey("%s cannot be read: %w", file, err)
 	}
@@ -107,7 +108,7 @@ func PublicName(file string) string { return strings.TrimSuffix(file, ".key") + 
 // publish writes the public half beside the key, unless it is there.
 func (s *Signer) publish(file string) error {
 	want, name := s.PublicPEM(), PublicName(file)
-	if have, err := os.ReadFile(name); err == nil && bytes.Equal(have, want) {
+	if have, err := textfile.ReadRaw(name); err == nil && bytes.Equal(have, want) {
 		return nil
 	}
 	if err := datadir.WriteFile(name, want); err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, syscall.EROFS) {

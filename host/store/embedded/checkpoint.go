@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"hash/fnv"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 const (
@@ -102,11 +104,11 @@ func (v *verifier) setFreelist(page uint64) error {
 // takeCheckpoint reads and removes the checkpoint.
 func takeCheckpoint(dir string) (*checkpoint, error) {
 	path := filepath.Join(dir, checkpointName)
-	text, err := os.ReadFile(path)
-	if err != nil {
+	text, err := textfile.ReadRaw(path)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if err := os.Remove(path); err != nil {
+	if err := errors.Join(err, os.Remove(path)); err != nil {
 		return nil, err
 	}
 	if text, _, err = unseal(kindCheckpoint, nil, text); err != nil {

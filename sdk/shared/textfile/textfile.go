@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"unicode"
@@ -36,9 +37,26 @@ func Decode(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// Read returns the decoded contents of a file. Errors include the path.
+// maxBytes is far more than any key, token or certificate bundle needs.
+const maxBytes = 16 << 20
+
+// ReadRaw is os.ReadFile for a file or pipe of at most 16 MiB.
+func ReadRaw(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	data, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	if len(data) > maxBytes {
+		return nil, fmt.Errorf("%s is too large: it must be at most %d MiB", path, maxBytes>>20)
+	}
+	return data, err
+}
+
+// Read returns the decoded contents of a file of at most 16 MiB. Errors include the path.
 func Read(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	data, err := ReadRaw(path)
 	if err != nil {
 		return nil, err
 	}

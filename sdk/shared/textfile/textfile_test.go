@@ -1,6 +1,9 @@
 package textfile
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/text/encoding"
@@ -31,5 +34,21 @@ func TestTrimmingKeepsPasswords(t *testing.T) {
 	}
 	if got := TrimBlankLines(" a \r\n \n"); got != " a " {
 		t.Errorf("TrimBlankLines: %q", got)
+	}
+}
+
+func TestReadIsBounded(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(name, []byte("text"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, size := range []int64{maxBytes, maxBytes + 1, 2 << 30} {
+		if err := os.Truncate(name, size); err != nil {
+			t.Fatal(err)
+		}
+		data, err := Read(name)
+		if size == maxBytes && len(data) != maxBytes || size > maxBytes && (err == nil || !strings.Contains(err.Error(), "at most 16 MiB")) {
+			t.Errorf("%d bytes: read %d, %v", size, len(data), err)
+		}
 	}
 }

@@ -18,6 +18,8 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Module is what a plugin needs of this project.
@@ -124,7 +126,7 @@ var ErrNoCheckout = errors.New("has no go.mod for " + Module)
 // IsCheckout reports whether a folder holds the source of this project: nil, an
 // error that is ErrNoCheckout, or that of reading it.
 func IsCheckout(dir string) error {
-	text, err := os.ReadFile(filepath.Join(dir, "go.mod"))
+	text, err := textfile.ReadRaw(filepath.Join(dir, "go.mod"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return ErrNoCheckout
@@ -153,11 +155,11 @@ func module(target string, o Options) (mod, sum []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", o.Checkout, err)
 	}
-	theirs, err := os.ReadFile(filepath.Join(dir, "go.mod"))
+	theirs, err := textfile.ReadRaw(filepath.Join(dir, "go.mod"))
 	if err != nil {
 		return nil, nil, err
 	}
-	if sum, err = os.ReadFile(filepath.Join(dir, "go.sum")); err != nil {
+	if sum, err = textfile.ReadRaw(filepath.Join(dir, "go.sum")); err != nil {
 		return nil, nil, err
 	}
 	var b bytes.Buffer
