@@ -402,7 +402,7 @@ func (c *Controller) commit(tx store.Tx, s *scene, d Decision, next *statev1.Dep
 func weights(list []Weight) []*donav1.VariantWeight {
 	out := make([]*donav1.VariantWeight, len(list))
 	for i, w := range list {
-		out[i] = &donav1.VariantWeight{Variant: w.Variant, Weight: w.Percent}
+		out[i] = &donav1.VariantWeight{Variant: w.Variant, Weight: w.Percent, Standby: w.Percent == 0}
 	}
 	return out
 }
