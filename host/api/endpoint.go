@@ -40,7 +40,7 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 		return err
 	}
 	lease, err := s.Sessions.Register(stream.Context(), session.Registration{
-		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first,
+		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: who(stream.Context()).spiffeID(),
 	})
 	if err != nil {
 		return err
@@ -127,6 +127,14 @@ func readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *do
 			return session.Refused, rejected
 		}
 	}
+}
+
+// spiffeID is empty for a caller without a client certificate.
+func (c caller) spiffeID() string {
+	if c.leaf == nil {
+		return ""
+	}
+	return c.actor
 }
 
 func load(b *donav1.EndpointHeartbeat) session.Report {

@@ -47,6 +47,11 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 			reply.Endpoint = e
 		}
 	}
+	for _, r := range current.Config.GetLastResort().GetEndpoints() {
+		if r.Endpoint.Id == trace.Result.Endpoint.ID {
+			reply.Endpoint = r.Endpoint
+		}
+	}
 	for _, f := range current.Config.Flags {
 		if !flagrule.Routes(f) && !flagrule.IsSegment(f) {
 			if err := cmp.Or(ctx.Err(), explainFlag(reply, program, f.Flag, request)); err != nil {

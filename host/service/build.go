@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -21,10 +22,12 @@ type Snapshot struct {
 	// by the bytes of their names. It must not be changed.
 	Config *donav1.ConfigSnapshot
 
+	stored    []*item[*donav1.Endpoint] // all registered endpoints
 	endpoints []*item[*donav1.Endpoint] // in the order of Config
 	flags     []*item[*donav1.FlagRule]
 	fresh     int // encoded bytes that no earlier snapshot holds
 	damage    []string
+	degraded  string // how last-resort routing is in use; empty if it is not
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -59,7 +62,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 		return nil, err
 	}
 	var changes changeSet
-	if len(previous.endpoints) >= largeService && len(previous.damage) == 0 {
+	if len(previous.stored) >= largeService && len(previous.damage) == 0 {
 		if changes, err = changesSince(tx, service, previous.Config.Version, head.Version); err != nil {
 			return nil, err
 		}
@@ -72,7 +75,9 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := next.readEndpoints(tx, service, previous, changes); err != nil {
 		return nil, err
 	}
-	failOver(next.Config)
+	if err := p.addLastResort(tx, next); err != nil {
+		return nil, err
+	}
 	next.seal()
 	return next, nil
 }
@@ -82,12 +87,12 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service)}
-	if len(previous.endpoints) >= largeService {
+	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)}
+	if len(previous.stored) >= largeService {
 		keys = append(keys, journalKey(service))
 	} else {
 		_, err = store.ScanMany(tx, store.ScanQuery{Index: flagIndex(service)}, store.ScanQuery{Index: endpointIndex(service)})
-		for _, e := range previous.endpoints {
+		for _, e := range previous.stored {
 			keys = append(keys, endpointKey(service, e.id))
 		}
 		for _, f := range previous.flags {
@@ -99,17 +104,22 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 }
 
 func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snapshot, changes changeSet) (err error) {
-	decode := func(key string, rec store.Record) (*donav1.Endpoint, bool, error) {
+	decode := func(key string, rec store.Record, into *item[*donav1.Endpoint]) (bool, error) {
 		var state statev1.EndpointState
 		err := parse(key, rec.Value, &state)
-		return state.Endpoint, !state.Out, err
+		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
+		return true, err
 	}
 	key := func(id string) string { return endpointKey(service, id) }
 	r := itemReader[*donav1.Endpoint]{index: endpointIndex(service), key: key, decode: decode, hash: digest.EndpointItem}
-	s.endpoints, err = r.read(tx, previous.endpoints, changes)
+	s.stored, err = r.read(tx, previous.stored, changes)
 	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {
 		return fmt.Errorf("service: endpoints of %s: %w", service, err)
+	}
+	s.endpoints = s.stored
+	if ejected := func(e *item[*donav1.Endpoint]) bool { return e.ejected }; slices.ContainsFunc(s.stored, ejected) {
+		s.endpoints = slices.DeleteFunc(slices.Clone(s.stored), ejected)
 	}
 	s.Config.Endpoints = messages(s.endpoints)
 	return nil
@@ -117,7 +127,11 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 
 func (s *Snapshot) readFlags(tx store.ReadTx, service string, previous *Snapshot) (err error) {
 	key := func(flag string) string { return flagKey(service, flag) }
-	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decodeFlag, hash: digest.FlagItem}
+	decode := func(key string, rec store.Record, into *item[*donav1.FlagRule]) (keep bool, err error) {
+		into.message, keep, err = decodeFlag(key, rec)
+		return keep, err
+	}
+	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decode, hash: digest.FlagItem}
 	s.flags, err = r.read(tx, previous.flags, changeSet{})
 	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {
@@ -136,7 +150,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 }
 
 func (p *Plane) readRest(tx store.ReadTx, service string, config *donav1.ConfigSnapshot) error {
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	weights, _, err := p.Weights(tx, service)
@@ -171,7 +185,7 @@ func (s *Snapshot) seal() {
 		Weights: s.Config.Weights, Residency: s.Config.Residency,
 		Plan: s.Config.Plan, QuarantinedVariants: s.Config.QuarantinedVariants,
 	}
-	s.fresh += proto.Size(rest)
+	s.fresh += proto.Size(rest) + proto.Size(s.Config.LastResort)
 	total, count := digest.SumOfSnapshot(rest)
 	for i := range s.endpoints {
 		total.Add(s.endpoints[i].hash)
@@ -225,6 +239,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: next, Weight: next.weight(), Damage: next.damage,
 		Unchanged: &donav1.ConfigSnapshot{
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
+			LastResort: config.LastResort, // the checksum does not show whether the client has it
 		},
 	}, nil
 }

@@ -73,7 +73,10 @@ func (p *Plane) Delete(tx store.Tx, service string) error {
 
 // deleteSettings removes the single records of a service, except its head.
 func deleteSettings(tx store.Tx, service string) error {
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, sharedKey, templateKey} {
+	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
+		return err
+	}
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, lastResortKey, sharedKey, templateKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

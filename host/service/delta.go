@@ -18,7 +18,7 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 	}
 	d.Endpoints, d.RemovedEndpoints = changed(base.endpoints, next.endpoints)
 	d.Flags, d.RemovedFlags = changed(base.flags, next.flags)
-	if !slices.EqualFunc(from.Weights, to.Weights, func(a, b *donav1.VariantWeight) bool { return proto.Equal(a, b) }) {
+	if !equalWeights(from.Weights, to.Weights) {
 		d.Weights = to.Weights
 		d.Replaced = append(d.Replaced, donav1.ConfigSnapshot_SECTION_WEIGHTS)
 	}
@@ -33,6 +33,10 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 	if !slices.Equal(from.QuarantinedVariants, to.QuarantinedVariants) {
 		d.QuarantinedVariants = to.QuarantinedVariants
 		d.Replaced = append(d.Replaced, donav1.ConfigSnapshot_SECTION_QUARANTINED_VARIANTS)
+	}
+	// It has no section number, because released clients reject unknown ones.
+	if d.LastResort = to.LastResort; to.LastResort != nil && proto.Equal(from.LastResort, to.LastResort) {
+		d.LastResort = &donav1.LastResort{Unchanged: true}
 	}
 	return d
 }

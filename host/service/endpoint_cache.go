@@ -60,9 +60,9 @@ func (p *Plane) endpointStates(tx store.ReadTx, service string) ([]*endpointItem
 	reader := itemReader[*statev1.EndpointState]{
 		index: endpointIndex(service),
 		key:   func(id string) string { return endpointKey(service, id) },
-		decode: func(key string, rec store.Record) (*statev1.EndpointState, bool, error) {
-			state := new(statev1.EndpointState)
-			return state, parse(key, rec.Value, state) == nil, nil // snapshots report corrupt records
+		decode: func(key string, rec store.Record, into *endpointItem) (bool, error) {
+			into.message = new(statev1.EndpointState)
+			return parse(key, rec.Value, into.message) == nil, nil // snapshots report corrupt records
 		},
 	}
 	if list.items, err = reader.read(tx, list.items, changes); err != nil {

@@ -25,14 +25,14 @@ var _ session.Plane = (*Plane)(nil)
 // after a restart of the host or a lost connection, writes nothing but its
 // generation, so nothing is pushed and no entry is made.
 func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload proto.Message) error {
-	return p.putEndpoint(tx, lease, previous, payload.(*donav1.EndpointHeartbeat), "")
+	return p.putEndpoint(tx, lease, previous, payload.(*donav1.EndpointHeartbeat), "", false)
 }
 
 // putEndpoint writes an endpoint for its lease or, if source is set, for a controller.
 // It returns AlreadyExists and writes nothing if the ID has another owner.
-func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string) error {
+func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string, stopped bool) error {
 	key := endpointKey(lease.Scope, lease.Id)
-	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope)); err != nil {
+	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastResortKey(lease.Scope), addressKey(beat.Address)); err != nil {
 		return err // prefetch, for one round trip
 	}
 	var old statev1.EndpointState
@@ -55,6 +55,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		Failed:       beat.Failed,
 		InstanceId:   beat.InstanceId,
 		Source:       source,
+		Stopped:      stopped,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -81,6 +82,11 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	if same && unseen(&old, next) {
 		return nil
+	}
+	if !same {
+		if err := p.claimAddress(tx, lease.Scope, old.Endpoint, next.Endpoint); err != nil {
+			return err
+		}
 	}
 	c := endpointChange(was, next)
 	c.recount = damaged
@@ -128,6 +134,9 @@ func (p *Plane) Ended(tx store.Tx, lease *statev1.Lease, reason session.Reason) 
 		if err := p.noteDeparture(tx, lease.Scope, &old, how); err != nil {
 			return err
 		}
+		if err := retireEndpoint(tx, lease, &old, reason); err != nil {
+			return err
+		}
 	}
 	if err := p.touch(tx, lease.Scope, c); err != nil {
 		return err
@@ -160,7 +169,7 @@ func endpointChange(from, to *statev1.EndpointState) change {
 		c.bytes += endpointBytes(to.Endpoint)
 	}
 	// What clients must stop using soon, they hear of soon.
-	c.removal = live(from) && !live(to)
+	c.removal = live(from) && !live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !live(to)
 	c.arrival = live(to) && !live(from)
 	c.cell = func(head *statev1.ServiceHead) {
 		if live(from) {
@@ -178,7 +187,7 @@ func endpointChange(from, to *statev1.EndpointState) change {
 // unseen reports whether no snapshot shows a difference between two states of an
 // endpoint.
 func unseen(a, b *statev1.EndpointState) bool {
-	return a.Out && b.Out || a.Out == b.Out && a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint)
+	return a.Out == b.Out && lastResortCause(a) == lastResortCause(b) && (a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint))
 }
 
 // live reports whether an endpoint may be picked: it is there, does not drain, and

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 
@@ -13,13 +14,17 @@ type item[M proto.Message] struct {
 	version uint64 // of its record
 	message M
 	hash    [digest.Size]byte
+
+	// Endpoints only.
+	ejected bool                            // by a probe, so it is not listed
+	cause   donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
 }
 
 // itemReader updates a sorted list of endpoints or flags from the store.
 type itemReader[M proto.Message] struct {
 	index  string
 	key    func(id string) string
-	decode func(key string, rec store.Record) (m M, shown bool, err error)
+	decode func(key string, rec store.Record, into *item[M]) (keep bool, err error)
 	hash   func(M) [digest.Size]byte // optional
 
 	decoded int      // bytes
@@ -70,18 +75,18 @@ func (r *itemReader[M]) update(previous *item[M], id, key string, rec store.Reco
 	if previous != nil && previous.version == rec.Version {
 		return previous
 	}
-	m, shown, err := r.decode(key, rec)
+	next := &item[M]{id: id, version: rec.Version}
+	keep, err := r.decode(key, rec, next)
 	if err != nil {
 		r.damage = append(r.damage, err.Error())
 		return previous
 	}
-	if !shown {
+	if !keep {
 		return nil
 	}
 	r.decoded += len(rec.Value)
-	next := &item[M]{id: id, version: rec.Version, message: m}
 	if r.hash != nil {
-		next.hash = r.hash(m)
+		next.hash = r.hash(next.message)
 	}
 	return next
 }

@@ -83,6 +83,7 @@ type change struct {
 	bytes      int
 	must       bool // a move of a rollout: never refused for the snapshot's size
 	configured bool
+	retain     bool                       // the service has silent endpoints, so it must not be collected
 	recount    bool                       // a damaged record was replaced: the numbers above are not known
 	cell       func(*statev1.ServiceHead) // moves the live counts
 }
@@ -121,7 +122,7 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	if c.cell != nil {
 		c.cell(&head)
 	}
-	if c.endpoints != 0 {
+	if c.endpoints != 0 || c.retain {
 		head.LastEndpointMs = tx.Now().UnixMilli()
 	}
 	if err := appendJournal(tx, service, version, endpoints, c); err != nil {

@@ -80,6 +80,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if next.AuditPerBatch {
 			detail["audit_per_batch"] = "true"
 		}
+		if next.LastResortDisabled {
+			detail["last_resort"] = "false"
+		}
 		if next.HoldNewVariants {
 			detail["hold_new_variants"] = "true"
 		}
@@ -131,7 +134,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
 		return err
 	}
-	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil && req.AuditPerBatch == nil {
+	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil && req.AuditPerBatch == nil && req.LastResort == nil {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
 	if req.ClearResidency && req.Residency != nil {
@@ -192,6 +195,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 	if req.AuditPerBatch != nil {
 		policy.AuditPerBatch = *req.AuditPerBatch
 	}
+	if req.LastResort != nil {
+		policy.LastResortDisabled = !*req.LastResort
+	}
 	if req.HoldNewVariants != nil {
 		policy.HoldNewVariants = *req.HoldNewVariants
 	}
@@ -239,6 +245,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if old.AuditPerBatch != next.AuditPerBatch {
 		parts = append(parts, "audit_per_batch")
+	}
+	if old.LastResortDisabled != next.LastResortDisabled {
+		parts = append(parts, "last_resort")
 	}
 	if old.HoldNewVariants != next.HoldNewVariants {
 		parts = append(parts, "hold_new_variants")

@@ -136,6 +136,9 @@ func (r *Reports) writeCalls(tx store.Tx, service string, calls []*donav1.CallOu
 	if err := r.counter.Report(tx, service, calls, wall); err != nil {
 		return err
 	}
+	if err := noteLastResortCalls(tx, service, calls); err != nil {
+		return err
+	}
 	sums := map[string]*Calls{}
 	for _, c := range calls {
 		sum := sums[c.EndpointId]

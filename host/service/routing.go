@@ -70,12 +70,19 @@ func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 		case w.Weight > 0 && failing:
 			warnings = append(warnings, fmt.Sprintf("variant %s failed most requests in the last minute: to move its traffic, lift any quarantine and set the weights", w.Variant))
 		case w.Weight > 0 && w.Standby:
-			warnings = append(warnings, fmt.Sprintf("traffic has failed over to %s because no variant with weight has an eligible endpoint", w.Variant))
+			warnings = append(warnings, failedOver(w.Variant))
 		case w.Weight > 0 && !serving[w.Variant]:
 			warnings = append(warnings, fmt.Sprintf("variant %s has weight but no eligible endpoint", w.Variant))
 		}
 	}
+	if s.degraded != "" && !slices.Contains(warnings, s.degraded) {
+		warnings = append(warnings, s.degraded)
+	}
 	return warnings
+}
+
+func failedOver(variant string) string {
+	return fmt.Sprintf("traffic has failed over to %s because no variant with weight has an eligible endpoint", variant)
 }
 
 // holdNewVariants implements the policy of that name: a service without weights is

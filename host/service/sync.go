@@ -50,14 +50,18 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service)}
+	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastResortKey(req.Service)}
 	for _, e := range req.Put {
-		keys = append(keys, endpointKey(req.Service, e.Id))
+		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}
 	for _, id := range req.Remove {
 		keys = append(keys, endpointKey(req.Service, id))
 	}
-	if _, err := tx.GetMany(keys...); err != nil { // in one round trip
+	records, err := tx.GetMany(keys...) // in one round trip
+	if err != nil {
+		return nil, err
+	}
+	if err := prefetchAddresses(tx, records[len(records)-len(req.Remove):]); err != nil {
 		return nil, err
 	}
 	for _, e := range req.Put {
@@ -85,7 +89,7 @@ func (p *Plane) putSynced(tx store.Tx, source, service string, e *donav1.SyncedE
 	beat := &donav1.EndpointHeartbeat{
 		EndpointId: e.Id, Address: e.Address, Variant: e.Variant, Region: e.Region, Zone: e.Zone, Draining: e.Draining, Failed: e.Failed,
 	}
-	if err := p.putEndpoint(tx, &statev1.Lease{Scope: service, Id: e.Id}, nil, beat, source); err != nil {
+	if err := p.putEndpoint(tx, &statev1.Lease{Scope: service, Id: e.Id}, nil, beat, source, e.Stopped); err != nil {
 		return err
 	}
 	return tx.IndexPut(syncedEndpointsIndex(source, service), e.Id, 0)
@@ -132,7 +136,7 @@ func (p *Plane) SyncedEndpoints(tx store.ReadTx, source, service string) ([]*don
 		e := state.Endpoint
 		endpoints[i] = &donav1.SyncedEndpoint{
 			Id: entry.Member, Address: e.GetAddress(), Variant: e.GetVariant(), Region: e.GetRegion(), Zone: e.GetZone(),
-			Draining: state.Draining && !state.Failed, Failed: state.Failed,
+			Draining: state.Draining && !state.Failed, Failed: state.Failed, Stopped: state.Stopped,
 		}
 	}
 	return endpoints, nil

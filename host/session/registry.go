@@ -146,6 +146,8 @@ type Registration struct {
 	ID      string // such as the endpoint
 	Report  Report
 	Payload proto.Message // handed to Plane.Registered
+
+	Identity string // the client's SPIFFE ID, if it has one
 }
 
 // Register grants a lease and returns its stream. An earlier lease of the same id
@@ -174,6 +176,7 @@ func (r *Registry) Register(ctx context.Context, reg Registration) (*Stream, err
 			Generation:  tx.Revision(),
 			LeaseId:     leaseID,
 			Host:        r.host,
+			Identity:    reg.Identity,
 			HeartbeatMs: r.rules.Heartbeat.Milliseconds(),
 			DeadlineMs:  now.Add(r.rules.TTL()).UnixMilli(),
 		}

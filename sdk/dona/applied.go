@@ -32,6 +32,7 @@ func (s *Service) apply(program *decide.Program) {
 	s.calls.Update(ids, program.Withdrawn)
 	s.outliers.retain(program)
 	st := &state{program: program}
+	s.guard.Store(nil)
 	s.current.Store(st)
 
 	s.confirmed.mu.Lock()

@@ -73,6 +73,7 @@ const (
 	KindOnlyVariant   = decide.KindOnlyVariant
 	KindDenied        = decide.KindDenied
 	KindUnavailable   = decide.KindUnavailable
+	KindLastResort    = decide.KindLastResort
 )
 
 // String returns a text attribute.
@@ -141,6 +142,9 @@ func (p *Pick) Done(o Outcome) {
 	} else {
 		p.service.noteFailure(p.program, p.index)
 	}
+	if guard := p.service.guard.Load(); guard != nil {
+		guard.observe(p.service, p.Endpoint.Variant, o.Success)
+	}
 	p.load.End()
 	p.load = nil
 	p.service.client.reporter.Outcome(p.program, p.index, report.Outcome(o))
@@ -174,6 +178,7 @@ func (p *Pick) report(r flight.Result) {
 func init() {
 	flight.SetOf = func(service any) *flight.Set { return &service.(*Service).calls }
 	flight.Report = func(pick any, r flight.Result) { pick.(*Pick).report(r) }
+	flight.LastResorts = func(service any) []flight.LastResort { return service.(*Service).lastResorts() }
 }
 
 // Cancel ends a pick that was not used: nothing is reported.

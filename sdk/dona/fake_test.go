@@ -42,6 +42,7 @@ type fakeHost struct {
 	beats     map[string][]*donav1.EndpointHeartbeat
 	reportErr []error // answers to the next reports
 	refuse    error   // answer to registrations
+	watchErr  error   // answer to watches
 	heartbeat time.Duration
 	routes    map[string][]*donav1.Ingress // by service; what its status says
 	statusErr error                        // answer to every question for one
@@ -120,8 +121,11 @@ func sealed(s *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
 func (h *fakeHost) WatchConfig(req *donav1.WatchConfigRequest, stream grpc.ServerStreamingServer[donav1.ConfigSnapshot]) error {
 	h.mu.Lock()
 	h.watches = append(h.watches, req)
-	streams, queued, told := h.streams, len(h.queue), -1
+	streams, queued, told, err := h.streams, len(h.queue), -1, h.watchErr
 	h.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	first := true
 	for {
 		h.mu.Lock()

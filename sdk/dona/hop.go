@@ -13,6 +13,7 @@ import (
 const (
 	firstSnapshot = 2 * time.Second // how long the first request to a service waits for a snapshot
 	maxAttempts   = 3
+	maxRefused    = 16 // refused connections that do not count toward maxAttempts
 )
 
 var (
@@ -47,7 +48,8 @@ type hop struct {
 	attempts int
 }
 
-// send tries up to maxAttempts endpoints. The last attempt prefers another variant.
+// send tries up to maxAttempts endpoints that do not refuse the connection. The third
+// attempt prefers another variant.
 func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	ctx, body := req.Context(), req.Body
 	a := &attempt{hop: h, req: req}
@@ -56,11 +58,14 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 		closeBody(body)
 		return nil, err
 	}
-	for {
+	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
 		h.attempts++
 		resp, retry, err := a.send(base, body)
-		if !retry || h.attempts == maxAttempts {
+		if a.refused && refused < maxRefused {
+			refused++
+		}
+		if !retry || h.attempts-refused == maxAttempts {
 			a.upload.release()
 			return resp, err
 		}

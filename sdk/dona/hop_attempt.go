@@ -30,6 +30,7 @@ type attempt struct {
 	grpcDeadline time.Time
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
+	refused      bool // the endpoint refused the connection
 	grpc         bool // the response is gRPC and its status comes in the trailers
 
 	resp   *http.Response
@@ -64,6 +65,10 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	}
 	var op *net.OpError
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
+	if how == flight.Unreachable && unsent {
+		a.refused = flight.Refused(err)
+		a.pick.program.Unreachable(a.pick.index, a.refused)
+	}
 	return nil, how == flight.Unreachable && (unsent || safeMethod(a.req.Method)), err
 }
 

@@ -64,7 +64,8 @@ type ejection struct {
 // noteFailure counts a failed call and ejects the endpoint at the threshold.
 func (s *Service) noteFailure(p *decide.Program, index int32) {
 	config, load, o := &s.client.opts.outliers, p.Load(index), &s.outliers
-	if config.Disabled || p.UnderAnalysis(index) || load.AddFailure() < int64(config.ConsecutiveFailures) || load.Ejected() {
+	failures := load.AddFailure() // last-resort routing uses it too
+	if config.Disabled || p.UnderAnalysis(index) || p.Draining(index) || failures < int64(config.ConsecutiveFailures) || load.Ejected() {
 		return
 	}
 	endpoint, size := p.Endpoint(index), p.VariantSize(index)

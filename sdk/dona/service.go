@@ -20,6 +20,7 @@ type Service struct {
 	refused error // the name is wrong, or the client was closed
 
 	current         atomic.Pointer[state]
+	guard           atomic.Pointer[canaryGuard] // nil unless a rollout's snapshot is stale
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
 
@@ -138,7 +139,7 @@ func (s *Service) acquire(st *state, req *Request, res *decide.Result) bool {
 // Failover picks another endpoint for a request that was not sent or is safe to
 // repeat. from is the failed pick's decision; add its endpoint to req.Tried. Failover
 // stays in the same variant while that has an untried endpoint, then uses a variant
-// with weight, then one on standby. Residency and quarantine always apply.
+// with weight, then one on standby, then the last resort. Residency and quarantine always apply.
 func (s *Service) Failover(ctx context.Context, req Request, from Decision) (Pick, error) {
 	return s.failover(ctx, req, from, false)
 }
@@ -162,7 +163,7 @@ func (s *Service) failover(ctx context.Context, req Request, from Decision, leav
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint)
 		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load
-		if d.Variant = pick.Endpoint.Variant; d.Variant == from.Variant {
+		if d.Variant = pick.Endpoint.Variant; d.Variant == from.Variant && res.Kind != KindLastResort {
 			*d = from
 		}
 	}
@@ -252,9 +253,8 @@ func (s *Service) tell() {
 	}
 }
 
-// Endpoints returns the endpoints of the current snapshot, draining ones included:
-// those that a Pick may give. Before the first snapshot the error says why there is
-// none.
+// Endpoints returns the endpoints of the current snapshot, draining ones included. As
+// a last resort, Pick may return others. Before the first snapshot it returns an error.
 func (s *Service) Endpoints() ([]Endpoint, error) {
 	st := s.current.Load()
 	if st == nil {

@@ -8,6 +8,10 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
@@ -23,7 +27,8 @@ const firstFrame = 10 * time.Second
 // held is the newest snapshot that was applied.
 type held struct {
 	snapshot *mirror.Snapshot // nil = none
-	where    string           // a host, or a file
+	program  *decide.Program
+	where    string // a host, or a file
 }
 
 func (h *held) version() uint64 {
@@ -72,6 +77,9 @@ func (s *Service) watch(ctx context.Context) {
 		}
 		avoid, full = h.place, errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
+		if status.Code(err) == codes.PermissionDenied {
+			s.dropLastResort()
+		}
 		s.client.opts.log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
 		// A host that sent damage is there and can send the whole snapshot soon.
 		if !sleep(ctx, retry.Next(full || s.client.another(h))) {
@@ -176,9 +184,12 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
 			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
 		}
-		s.received = have
-		s.use(s.current.Load().program, h)
-		return true, nil
+		if proto.Equal(f.GetLastResort(), have.Config().GetLastResort()) {
+			s.received = have
+			s.use(s.held.program, h)
+			return true, nil
+		}
+		f = withLastResort(have.Config(), f.GetLastResort())
 	}
 	next, err := s.receive(f)
 	if err != nil {
@@ -194,9 +205,11 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
 				version, next.Checksum(), s.held.where, have.Checksum())
 		}
-		s.received = have // the same: one copy is enough
-		s.use(s.current.Load().program, h)
-		return true, nil
+		if proto.Equal(next.Config().GetLastResort(), have.Config().GetLastResort()) {
+			s.received = have // the same: one copy is enough
+			s.use(s.held.program, h)
+			return true, nil
+		}
 	}
 	program, err := decide.Compile(next.Config(), &s.loads)
 	if err != nil {
@@ -205,14 +218,19 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		s.problem(h, err)
 		return false, nil
 	}
-	s.held = held{snapshot: next, where: "host " + h.address}
+	s.held = held{snapshot: next, program: program, where: "host " + h.address}
 	s.use(program, h)
-	s.unsaved.Store(next)
+	s.saveSoon()
+	return true, nil
+}
+
+// saveSoon queues the held snapshot for the disk cache.
+func (s *Service) saveSoon() {
+	s.unsaved.Store(s.held.snapshot)
 	select {
 	case s.save <- struct{}{}:
 	default:
 	}
-	return true, nil
 }
 
 // receive makes the snapshot that a frame leads to on this stream, verified. An
@@ -289,7 +307,7 @@ func (s *Service) lost(err error) {
 	now.host, now.problem = "", err
 	if st := s.current.Load(); st != nil && !st.stale {
 		now.staleSince = time.Now()
-		s.current.Store(&state{program: st.program, stale: true})
+		s.useStale()
 	}
 	s.changed.Store(&now)
 	s.tell()
@@ -326,8 +344,8 @@ func (s *Service) load() error {
 	if err != nil {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
 	}
-	s.held = held{snapshot: kept.Snapshot, where: "file " + kept.File}
+	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
 	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved})
-	s.current.Store(&state{program: program, stale: true})
+	s.useStale()
 	return nil
 }

@@ -101,6 +101,9 @@ func (s *spec) policySettings() settings {
 	if s.hold != nil {
 		add("hold_new_variants", boolean(s.hold), &request{HoldNewVariants: s.hold}, &request{HoldNewVariants: new(false)})
 	}
+	if s.lastResort != nil {
+		add("last_resort", boolean(s.lastResort), &request{LastResort: s.lastResort}, &request{LastResort: new(true)})
+	}
 	if s.auditPerBatch != nil {
 		add("audit_per_batch", boolean(s.auditPerBatch), &request{AuditPerBatch: s.auditPerBatch}, &request{AuditPerBatch: new(false)})
 	}

@@ -23,6 +23,7 @@ type spec struct {
 	residency           *donav1.ResidencyPolicy
 	strategy, probe     *plugin
 	hold, auditPerBatch *bool
+	lastResort          *bool
 	segments, flags     map[string]*flag
 	ingress             []*donav1.Ingress
 	sharing             *donav1.SharedService
@@ -61,6 +62,7 @@ func (s *spec) codec() codec {
 			{"strategy", optional(&s.strategy, pluginCodec), "Load-balancing plugin, or default."},
 			{"probe", optional(&s.probe, pluginCodec), "Health check plugin, or none."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Give new variants no traffic until a rollout or flag selects them. Default: true if the file has a rollout template."},
+			{"last_resort", optional(&s.lastResort, boolean), "Use other variants and unhealthy or silent endpoints when a request has no eligible endpoint. Default: true."},
 			{"audit_per_batch", optional(&s.auditPerBatch, boolean), "Audit each client report instead of summaries. Requires the admin role."},
 		}), "Service policy."},
 		{"segments", named(s.segments, limits.FlagsPerService, segmentCodec), "Reusable groups of users, by name."},

@@ -61,6 +61,9 @@ func (s *state) spec() *spec {
 	if p.HoldNewVariants || s.template != nil {
 		out.hold = &p.HoldNewVariants
 	}
+	if p.LastResortDisabled {
+		out.lastResort = new(false)
+	}
 	if p.AuditPerBatch {
 		out.auditPerBatch = &p.AuditPerBatch
 	}

@@ -80,17 +80,23 @@ func firstSupported(policies ...*anypb.Any) *clusterv3.LoadBalancingPolicy {
 	return out
 }
 
-// assignment lists a variant's endpoints, then its fallback at a lower priority. A client
-// that cannot connect to the variant therefore fails over, and its load report shows it.
+// assignment lists a variant's endpoints, then its fallback and the last resort at lower
+// priorities. A client that cannot connect to the variant therefore fails over, and its
+// load report shows it.
 // A variant without eligible endpoints has only the fallback, which makes it safe for a
 // client to apply new routes and new endpoints in either order.
 func (c *config) assignment(name, variant string, ring bool) *endpointv3.ClusterLoadAssignment {
 	b := localityBuilder{config: c, ring: ring, listed: map[netip.AddrPort]bool{}}
+	label := directLocality
 	if own := c.eligible[variant]; own != nil {
-		b.addTiers(own, directLocality)
-		b.addTiers(c.fallback(variant), failoverLocality)
-	} else {
-		b.addTiers(c.fallback(variant), directLocality)
+		b.addTiers(own, label)
+		label = failoverLocality
+	}
+	b.addTiers(c.fallback(variant), label)
+	if variant != noVariant {
+		for _, endpoints := range c.resorts {
+			b.addTiers(endpoints, label)
+		}
 	}
 	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: b.localities}
 }

@@ -28,6 +28,7 @@ type config struct {
 	weighted  bool
 	eligible  map[string][]endpoint // by variant; never an empty list
 	fallbacks []string              // variants with weight, heaviest first, then standby
+	resorts   [][]endpoint          // the last resort, one priority each
 	routes    []route
 	warnings  []string
 
@@ -78,7 +79,9 @@ func denyAll(service string) *config {
 func translate(s *donav1.ConfigSnapshot) *config {
 	c := denyAll(s.Service)
 	c.version, c.plan, c.weighted = s.Version, s.Plan, len(s.Weights) > 0
-	if !c.addEndpoints(s) && len(s.GetResidency().GetAllowedRegions()) > 0 {
+	resident := c.addEndpoints(s)
+	weights := c.addLastResort(s)
+	if !resident && len(c.resorts) == 0 && len(s.GetResidency().GetAllowedRegions()) > 0 {
 		return c
 	}
 	// This route also keeps clients subscribed to the empty cluster, so that a later
@@ -86,16 +89,28 @@ func translate(s *donav1.ConfigSnapshot) *config {
 	c.routes[0].headers = []header{{name: regionsHeader, operator: donav1.Condition_OPERATOR_EXISTS}}
 	c.checkPlan()
 	c.addFlags(s.Flags)
-	c.routes = append(c.routes, route{split: c.addWeights(s.Weights)})
+	c.routes = append(c.routes, route{split: c.addWeights(weights)})
 	return c
 }
 
 // addEndpoints reports whether the residency policy left any endpoint.
 func (c *config) addEndpoints(s *donav1.ConfigSnapshot) (resident bool) {
 	c.eligible = map[string][]endpoint{}
+	usable, named, resident := c.convert(s, s.Endpoints)
+	for _, e := range usable {
+		c.eligible[e.variant] = append(c.eligible[e.variant], e)
+	}
+	if n := len(named); n > 0 {
+		c.warn("skip endpoints registered with a DNS name (%d, including %s): register an IP address", n, strings.Join(named[:min(n, 3)], ", "))
+	}
+	return resident
+}
+
+// convert returns the endpoints that xDS clients can use, and the IDs of those that have
+// a DNS name. resident reports whether the residency policy left any endpoint.
+func (c *config) convert(s *donav1.ConfigSnapshot, all []*donav1.Endpoint) (usable []endpoint, named []string, resident bool) {
 	regions := s.GetResidency().GetAllowedRegions()
-	var named []string
-	for _, e := range s.Endpoints {
+	for _, e := range all {
 		if e.LbWeight == 0 || len(regions) > 0 && !slices.Contains(regions, e.Region) {
 			continue
 		}
@@ -115,12 +130,9 @@ func (c *config) addEndpoints(s *donav1.ConfigSnapshot) (resident bool) {
 			continue
 		}
 		address = netip.AddrPortFrom(address.Addr().Unmap(), address.Port())
-		c.eligible[e.Variant] = append(c.eligible[e.Variant], endpoint{address, e.Variant, e.Zone, float64(weight)})
+		usable = append(usable, endpoint{address, e.Variant, e.Zone, float64(weight)})
 	}
-	if n := len(named); n > 0 {
-		c.warn("skip endpoints registered with a DNS name (%d, including %s): register an IP address", n, strings.Join(named[:min(n, 3)], ", "))
-	}
-	return resident
+	return usable, named, resident
 }
 
 // addWeights returns the split for requests that no flag matches.
@@ -137,6 +149,9 @@ func (c *config) addWeights(weights []*donav1.VariantWeight) (split []share) {
 		if c.eligible[w.Variant] != nil && (s.weight > 0 || w.Standby) {
 			split = append(split, s)
 		}
+	}
+	if len(split) == 0 && len(c.resorts) > 0 { // every cluster ends with the last resort
+		return only(slices.MaxFunc(weights, func(a, b *donav1.VariantWeight) int { return cmp.Compare(a.Weight, b.Weight) }).Variant)
 	}
 	if len(split) == 0 {
 		return only(noVariant)

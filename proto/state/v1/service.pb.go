@@ -630,10 +630,10 @@ func (x *LastResortState) GetUsedMs() int64 {
 type SilentEndpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoint      *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`                           // see Lease.identity
-	HeartbeatMs   int64                  `protobuf:"varint,3,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"` // its last heartbeat
-	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`             // when its lease ended
-	ServedMs      int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`          // since_ms, or the time of a later successful call
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // see Lease.identity
+	RegisteredMs  int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
+	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`    // when its lease ended
+	ServedMs      int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"` // since_ms, or the time of a later successful call
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -682,9 +682,9 @@ func (x *SilentEndpoint) GetIdentity() string {
 	return ""
 }
 
-func (x *SilentEndpoint) GetHeartbeatMs() int64 {
+func (x *SilentEndpoint) GetRegisteredMs() int64 {
 	if x != nil {
-		return x.HeartbeatMs
+		return x.RegisteredMs
 	}
 	return 0
 }
@@ -703,76 +703,31 @@ func (x *SilentEndpoint) GetServedMs() int64 {
 	return 0
 }
 
-// address/<SHA-256 of host:port>: the endpoints that have an address, oldest first.
-// Best-effort.
-type AddressClaims struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claims        []*AddressClaim        `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AddressClaims) Reset() {
-	*x = AddressClaims{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AddressClaims) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AddressClaims) ProtoMessage() {}
-
-func (x *AddressClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AddressClaims.ProtoReflect.Descriptor instead.
-func (*AddressClaims) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *AddressClaims) GetClaims() []*AddressClaim {
-	if x != nil {
-		return x.Claims
-	}
-	return nil
-}
-
-type AddressClaim struct {
+// address/<SHA-256 of host:port>: the endpoint that last registered an address, for as
+// long as it is registered or silent. Best-effort.
+type AddressOwner struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	EndpointId    string                 `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
-	RegisteredMs  int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"` // store clock; 0 once the endpoint is silent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *AddressClaim) Reset() {
-	*x = AddressClaim{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+func (x *AddressOwner) Reset() {
+	*x = AddressOwner{}
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AddressClaim) String() string {
+func (x *AddressOwner) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AddressClaim) ProtoMessage() {}
+func (*AddressOwner) ProtoMessage() {}
 
-func (x *AddressClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+func (x *AddressOwner) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,30 +738,23 @@ func (x *AddressClaim) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AddressClaim.ProtoReflect.Descriptor instead.
-func (*AddressClaim) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+// Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
+func (*AddressOwner) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *AddressClaim) GetService() string {
+func (x *AddressOwner) GetService() string {
 	if x != nil {
 		return x.Service
 	}
 	return ""
 }
 
-func (x *AddressClaim) GetEndpointId() string {
+func (x *AddressOwner) GetEndpointId() string {
 	if x != nil {
 		return x.EndpointId
 	}
 	return ""
-}
-
-func (x *AddressClaim) GetRegisteredMs() int64 {
-	if x != nil {
-		return x.RegisteredMs
-	}
-	return 0
 }
 
 // sync/<source>; index sync. The last call of an endpoint controller.
@@ -821,7 +769,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +781,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +794,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -881,7 +829,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +841,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +854,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -935,7 +883,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +895,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +908,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1001,7 +949,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +961,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +974,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -1047,7 +995,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1007,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1020,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -1099,7 +1047,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1059,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1072,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -1146,7 +1094,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1106,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1119,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -1212,7 +1160,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1172,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1185,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1259,7 +1207,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1219,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1232,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1323,7 +1271,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1283,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1296,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Planning) GetHost() string {
@@ -1448,20 +1396,17 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
 	"\x0fLastResortState\x120\n" +
 	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
-	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\"\xb6\x01\n" +
+	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\"\xb8\x01\n" +
 	"\x0eSilentEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
-	"\bidentity\x18\x02 \x01(\tR\bidentity\x12!\n" +
-	"\fheartbeat_ms\x18\x03 \x01(\x03R\vheartbeatMs\x12\x19\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12#\n" +
+	"\rregistered_ms\x18\x03 \x01(\x03R\fregisteredMs\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x1b\n" +
-	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\"?\n" +
-	"\rAddressClaims\x12.\n" +
-	"\x06claims\x18\x01 \x03(\v2\x16.state.v1.AddressClaimR\x06claims\"n\n" +
-	"\fAddressClaim\x12\x18\n" +
+	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\"I\n" +
+	"\fAddressOwner\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
-	"endpointId\x12#\n" +
-	"\rregistered_ms\x18\x03 \x01(\x03R\fregisteredMs\"Z\n" +
+	"endpointId\"Z\n" +
 	"\n" +
 	"SyncSource\x12\x17\n" +
 	"\async_id\x18\x01 \x01(\x06R\x06syncId\x12\x17\n" +
@@ -1519,7 +1464,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_state_v1_service_proto_goTypes = []any{
 	(*ServiceHead)(nil),        // 0: state.v1.ServiceHead
 	(*ServiceList)(nil),        // 1: state.v1.ServiceList
@@ -1530,46 +1475,44 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*EndpointState)(nil),      // 6: state.v1.EndpointState
 	(*LastResortState)(nil),    // 7: state.v1.LastResortState
 	(*SilentEndpoint)(nil),     // 8: state.v1.SilentEndpoint
-	(*AddressClaims)(nil),      // 9: state.v1.AddressClaims
-	(*AddressClaim)(nil),       // 10: state.v1.AddressClaim
-	(*SyncSource)(nil),         // 11: state.v1.SyncSource
-	(*Crashes)(nil),            // 12: state.v1.Crashes
-	(*Crash)(nil),              // 13: state.v1.Crash
-	(*FlagState)(nil),          // 14: state.v1.FlagState
-	(*Weights)(nil),            // 15: state.v1.Weights
-	(*Quarantine)(nil),         // 16: state.v1.Quarantine
-	(*QuarantinedVariant)(nil), // 17: state.v1.QuarantinedVariant
-	(*Policy)(nil),             // 18: state.v1.Policy
-	(*PlanState)(nil),          // 19: state.v1.PlanState
-	(*Planning)(nil),           // 20: state.v1.Planning
-	nil,                        // 21: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),             // 22: dona.v1.Reason
-	(*v1.Endpoint)(nil),        // 23: dona.v1.Endpoint
-	(*v1.FlagRule)(nil),        // 24: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),   // 25: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),   // 26: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),            // 27: dona.v1.Plan
+	(*AddressOwner)(nil),       // 9: state.v1.AddressOwner
+	(*SyncSource)(nil),         // 10: state.v1.SyncSource
+	(*Crashes)(nil),            // 11: state.v1.Crashes
+	(*Crash)(nil),              // 12: state.v1.Crash
+	(*FlagState)(nil),          // 13: state.v1.FlagState
+	(*Weights)(nil),            // 14: state.v1.Weights
+	(*Quarantine)(nil),         // 15: state.v1.Quarantine
+	(*QuarantinedVariant)(nil), // 16: state.v1.QuarantinedVariant
+	(*Policy)(nil),             // 17: state.v1.Policy
+	(*PlanState)(nil),          // 18: state.v1.PlanState
+	(*Planning)(nil),           // 19: state.v1.Planning
+	nil,                        // 20: state.v1.EndpointState.LabelsEntry
+	(v1.Reason)(0),             // 21: dona.v1.Reason
+	(*v1.Endpoint)(nil),        // 22: dona.v1.Endpoint
+	(*v1.FlagRule)(nil),        // 23: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),   // 24: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),   // 25: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),            // 26: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	5,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	4,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	22, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	23, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	21, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	21, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	22, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	20, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	8,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	23, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	10, // 7: state.v1.AddressClaims.claims:type_name -> state.v1.AddressClaim
-	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	24, // 9: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	25, // 10: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	17, // 11: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	26, // 12: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	27, // 13: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	22, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	12, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	23, // 8: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	24, // 9: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	16, // 10: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	25, // 11: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	26, // 12: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1583,7 +1526,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

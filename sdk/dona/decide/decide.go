@@ -13,6 +13,8 @@
 //	flags      in order of their keys: the first that gives a usable variant
 //	weights    among the variants with weight, by bucket or at random
 //	pick       one endpoint of the variant, by the plan
+//
+// A request that these leave without an endpoint goes to the snapshot's last resort.
 package decide
 
 import (
@@ -59,9 +61,10 @@ const (
 	KindOnlyVariant        // no weights, and one variant that can serve
 	KindDenied             // residency left no endpoint
 	KindUnavailable        // nothing usable for another reason
+	KindLastResort         // no endpoint was eligible
 )
 
-var kindNames = [...]string{"none", "flag_targeting", "flag_rollout", "weight", "only_variant", "denied", "unavailable"}
+var kindNames = [...]string{"none", "flag_targeting", "flag_rollout", "weight", "only_variant", "denied", "unavailable", "last_resort"}
 
 // String returns the name of the kind as metrics and traces show it.
 func (k Kind) String() string {
@@ -124,7 +127,7 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 		trace.residency(p, v)
 	}
 	if v.legal == 0 {
-		res.Kind, res.Err = v.nothing.kind, v.nothing.err
+		p.lastResort(req, res, v.nothing, trace)
 		return
 	}
 
@@ -137,7 +140,7 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 		from = p.byWeights(req, &row, v, res, trace)
 	}
 	if from == nil {
-		res.Kind, res.Err = KindUnavailable, v.noVariant
+		p.lastResort(req, res, refusal{KindUnavailable, v.noVariant}, trace)
 		return
 	}
 	var key uint64
@@ -230,7 +233,7 @@ func (p *Program) byFlag(i int, req *Request, facts *[maxFacts]fact, row *bucket
 }
 
 // byWeights returns the endpoints to pick from when no flag decided, or nil when
-// weights are given and none of them can be used.
+// the request needs a last resort.
 func (p *Program) byWeights(req *Request, row *bucket.Row, v *View, res *Result, trace *Trace) *pool {
 	res.Reason = donav1.Reason_REASON_DEFAULT
 	if len(p.weights) == 0 {
@@ -248,7 +251,7 @@ func (p *Program) byWeights(req *Request, row *bucket.Row, v *View, res *Result,
 		if trace != nil {
 			trace.weighted(p, v, nil, 0, false)
 		}
-		if len(v.fallbacks) > 0 { // only standby variants are left
+		if len(v.fallbacks) > 0 && len(v.resorts) == 0 { // only standby variants are left
 			res.Reason = donav1.Reason_REASON_DEFAULT
 			return v.pools[v.fallbacks[0]]
 		}

@@ -9,13 +9,13 @@ import (
 )
 
 // Failover picks an untried endpoint after an attempt on variant from has failed.
-// It tries that variant, then the others with weight, then the standby variants.
-// With leave, from comes last. Residency and quarantine always apply.
+// It tries that variant, then the others with weight, then the standby variants, and
+// finally the last resort. With leave, from comes after the standby variants. Residency and quarantine always apply.
 func (p *Program) Failover(req *Request, from string, leave bool) Result {
 	v := p.view(req.Regions, req.IngressRegions)
 	res := Result{View: v, Endpoint: -1, Flag: -1, Kind: KindWeight, Reason: donav1.Reason_REASON_DEFAULT}
 	if v.legal == 0 {
-		res.Kind, res.Err = v.nothing.kind, v.nothing.err
+		p.lastResort(req, &res, v.nothing, nil)
 		return res
 	}
 	own := int32(-1)
@@ -31,7 +31,7 @@ func (p *Program) Failover(req *Request, from string, leave bool) Result {
 		}
 	}
 	if !leave || !p.pickFrom(own, req, req.Tried, &res) {
-		res.Kind, res.Err = KindUnavailable, v.noneLeft
+		p.lastResort(req, &res, refusal{KindUnavailable, v.noneLeft}, nil)
 	}
 	return res
 }
@@ -85,7 +85,7 @@ func (c *compiler) routes(quarantined []string) {
 	c.p.routed = routed
 }
 
-// Draining reports whether an endpoint receives no new calls.
+// Draining reports whether an endpoint receives no new calls, except as a last resort.
 func (p *Program) Draining(i int32) bool { return p.details[i].weight == 0 }
 
 // Load returns the load of an endpoint.

@@ -19,7 +19,9 @@ import (
 type Program struct {
 	service     string
 	version     uint64
-	endpoints   []Endpoint
+	endpoints   []Endpoint // the listed ones, then those that are only a last resort
+	listed      int
+	resort      *donav1.LastResort
 	details     []detail
 	variants    []variant
 	flags       []flag           // routing flags first, sorted by key bytes
@@ -55,11 +57,13 @@ type detail struct {
 	load    *plan.Load
 	variant int32
 	weight  uint32
+	cause   donav1.LastResortEndpoint_Cause // set if it is only a last resort; weight is then 0
 }
 
 type variant struct {
 	name        string
 	quarantined bool
+	unselected  bool // no weight or flag selects it, but it may be a last resort
 }
 
 type weight struct {
@@ -87,6 +91,7 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 		policy:     slices.Clone(s.GetResidency().GetAllowedRegions()),
 		ruleID:     s.GetResidency().GetRuleId(),
 		plan:       s.GetPlan(),
+		resort:     s.GetLastResort(),
 		values:     map[string]uint32{},
 	}
 	switch p.plan.GetAlgorithm() {
@@ -99,12 +104,17 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 	if err := c.endpoints(s, loads); err != nil {
 		return nil, err
 	}
+	c.lastResortEndpoints(loads)
 	for _, name := range s.GetQuarantinedVariants() {
 		if i := c.variant(name); i >= 0 {
 			p.variants[i].quarantined = true
 		}
 	}
-	if err := c.weights(s); err != nil {
+	weights := s.GetWeights()
+	if configured := p.resort.GetWeights(); len(configured) > 0 {
+		weights = configured
+	}
+	if err := c.weights(weights); err != nil {
 		return nil, err
 	}
 	if err := c.flags(s); err != nil {
@@ -114,6 +124,7 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 	// An endpoint that registers again must find its calls in flight still counted.
 	loads.Retain(func(id string) bool { _, ok := c.ids[id]; return ok || loads.Get(id).InFlight() > 0 })
 	p.base = p.newView(nil, nil)
+	c.lastResortRoutes()
 	p.views.Store(&map[uint64]*View{})
 	return p, nil
 }
@@ -122,7 +133,7 @@ type compiler struct {
 	p        *Program
 	variants map[string]int32
 	strings  map[string]string
-	ids      map[string]struct{}
+	ids      map[string]int32 // index in endpoints, by the key of its Load
 }
 
 // intern keeps one copy of each region, zone and variant name.
@@ -144,45 +155,51 @@ func (c *compiler) variant(name string) int32 {
 func (c *compiler) endpoints(s *donav1.ConfigSnapshot, loads *plan.Loads) error {
 	p, n := c.p, len(s.GetEndpoints())
 	p.endpoints, p.details = make([]Endpoint, 0, n), make([]detail, 0, n)
-	ids := make(map[string]struct{}, n)
+	p.listed, c.ids = n, make(map[string]int32, n)
 	for _, e := range s.GetEndpoints() {
-		if _, twice := ids[e.GetId()]; twice || e.GetId() == "" {
+		if _, twice := c.ids[e.GetId()]; twice || e.GetId() == "" {
 			return fmt.Errorf("empty or duplicate endpoint id %q", e.GetId())
 		}
-		ids[e.GetId()] = struct{}{}
-		i, known := c.variants[e.GetVariant()]
-		if !known {
-			i = int32(len(p.variants))
-			c.variants[e.GetVariant()] = i
-			p.variants = append(p.variants, variant{name: c.intern(e.GetVariant())})
-		}
-		p.endpoints = append(p.endpoints, Endpoint{ID: e.GetId(), Address: e.GetAddress(),
-			Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone())})
-		p.details = append(p.details, detail{load: loads.Get(e.GetId()), variant: i, weight: e.GetLbWeight()})
+		c.addEndpoint(e, e.GetId(), loads)
 	}
-	c.ids = ids
 	return nil
+}
+
+// addEndpoint returns the new endpoint's index. key identifies its Load.
+func (c *compiler) addEndpoint(e *donav1.Endpoint, key string, loads *plan.Loads) int32 {
+	p, at := c.p, int32(len(c.p.endpoints))
+	c.ids[key] = at
+	i, known := c.variants[e.GetVariant()]
+	if !known {
+		i = int32(len(p.variants))
+		c.variants[e.GetVariant()] = i
+		p.variants = append(p.variants, variant{name: c.intern(e.GetVariant())})
+	}
+	p.endpoints = append(p.endpoints, Endpoint{ID: e.GetId(), Address: e.GetAddress(),
+		Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone())})
+	p.details = append(p.details, detail{load: loads.Get(key), variant: i, weight: e.GetLbWeight()})
+	return at
 }
 
 const maxSalt = 256
 
-func (c *compiler) weights(s *donav1.ConfigSnapshot) error {
+func (c *compiler) weights(all []*donav1.VariantWeight) error {
 	// The checksum does not cover basis points or the salt, so check their ranges.
 	var points uint64
-	for _, w := range s.GetWeights() {
+	for _, w := range all {
 		points += uint64(w.GetBasisPoints())
 	}
 	if c.p.fractional = points > 0; c.p.fractional && points != bucket.Buckets {
 		return fmt.Errorf("basis_points of the weights must add up to %d, got %d", bucket.Buckets, points)
 	}
-	if all := s.GetWeights(); len(all) > 0 && all[0].GetSalt() != "" {
+	if len(all) > 0 && all[0].GetSalt() != "" {
 		if n := len(all[0].GetSalt()); n > maxSalt {
 			return fmt.Errorf("salt of the weights must be at most %d bytes, got %d", maxSalt, n)
 		}
 		c.p.weightsKey += "/" + all[0].GetSalt()
 	}
 	seen := map[string]struct{}{}
-	for _, w := range s.GetWeights() {
+	for _, w := range all {
 		if _, twice := seen[w.GetVariant()]; twice {
 			return fmt.Errorf("duplicate variant %q in the weights", w.GetVariant())
 		}
@@ -231,8 +248,9 @@ func (p *Program) Version() uint64 { return p.version }
 // RuleID returns the name of the residency rule, or empty.
 func (p *Program) RuleID() string { return p.ruleID }
 
-// Endpoints returns the number of endpoints, draining ones included.
-func (p *Program) Endpoints() int { return len(p.endpoints) }
+// Endpoints returns the number of listed endpoints, draining ones included. A last
+// resort may have a higher index.
+func (p *Program) Endpoints() int { return p.listed }
 
 // Endpoint returns the endpoint of a Result.
 func (p *Program) Endpoint(i int32) Endpoint { return p.endpoints[i] }
@@ -257,16 +275,16 @@ func (p *Program) Flag(i int32) string {
 }
 
 // newPool returns a pool of the given endpoints, nil for none.
-func (p *Program) newPool(members []int32) *pool {
+func (p *Program) newPool(by *donav1.Plan, members []int32) *pool {
 	if len(members) == 0 {
 		return nil
 	}
 	candidates := make([]plan.Candidate, len(members))
 	for i, m := range members {
 		e, d := &p.endpoints[m], &p.details[m]
-		candidates[i] = plan.Candidate{ID: e.ID, Group: e.Zone, Weight: d.weight, Load: d.load}
+		candidates[i] = plan.Candidate{ID: e.ID, Group: e.Zone, Weight: max(d.weight, 1), Load: d.load}
 	}
-	picker, err := plan.New(p.plan, candidates, rand.Uint64())
+	picker, err := plan.New(by, candidates, rand.Uint64())
 	if err != nil {
 		panic("decide: validated plan was rejected: " + err.Error())
 	}

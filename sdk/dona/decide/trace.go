@@ -19,7 +19,7 @@ type Trace struct {
 
 // Stage is one stage of a decision.
 type Stage struct {
-	Name   string   // residency, flag <key>, weights, pick
+	Name   string   // residency, flag <key>, weights, last resort, pick
 	Result string   // one line: what came out
 	Detail []string // what it was made of; may be empty
 }
@@ -83,7 +83,7 @@ func (t *Trace) residency(p *Program, v *View) {
 		detail = append(detail, "ingress rule allows "+strings.Join(v.ingress, ", "))
 	}
 	draining := 0
-	for _, d := range p.details {
+	for _, d := range p.details[:p.listed] {
 		if d.weight == 0 {
 			draining++
 		}
@@ -100,7 +100,7 @@ func (t *Trace) residency(p *Program, v *View) {
 			detail = append(detail, line)
 		}
 	}
-	t.add("residency", fmt.Sprintf("%d of %d endpoints are eligible", v.legal, len(p.endpoints)), detail...)
+	t.add("residency", fmt.Sprintf("%d of %d endpoints are eligible", v.legal, p.listed), detail...)
 }
 
 func (t *Trace) flagOff(f *flag) {
@@ -226,7 +226,7 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 		}
 		detail = append(detail, line)
 	}
-	if chosen == nil && len(v.fallbacks) > 0 {
+	if chosen == nil && len(v.fallbacks) > 0 && len(v.resorts) == 0 {
 		t.add("weights", "falls back to standby variant "+p.variants[v.fallbacks[0]].name, detail...)
 		return
 	}

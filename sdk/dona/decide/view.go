@@ -30,7 +30,8 @@ type View struct {
 	all        *pool   // all variants that can serve
 	shares     []share // usable weights in list order
 	shareTotal uint64
-	fallbacks  []int32 // variants for failover: those with weight, heaviest first, then standby
+	fallbacks  []int32  // variants for failover: those with weight, heaviest first, then standby
+	resorts    []resort // in order of preference
 
 	nothing   refusal
 	noVariant error
@@ -116,12 +117,19 @@ func (p *Program) newView(requested, ingress []string) *View {
 	v.allowed = intersect(p.policy, requested, ingress)
 
 	members := make([][]int32, len(p.variants))
+	var spare []int32 // usable only as a last resort
 	legal := make(map[string]bool, len(v.allowed))
 	for _, r := range v.allowed {
 		legal[r] = r != "" // an endpoint without a region is in no list
 	}
 	for i := range p.endpoints {
-		if p.details[i].weight == 0 || v.constrained && !legal[p.endpoints[i].Region] {
+		if v.constrained && !legal[p.endpoints[i].Region] {
+			continue
+		}
+		if p.details[i].cause != 0 {
+			spare = append(spare, int32(i))
+		}
+		if p.details[i].weight == 0 {
 			continue
 		}
 		d := p.details[i].variant
@@ -131,7 +139,7 @@ func (p *Program) newView(requested, ingress []string) *View {
 	var all []int32
 	serving := 0
 	for i, m := range members {
-		v.pools[i] = p.newPool(m)
+		v.pools[i] = p.newPool(p.plan, m)
 		if len(m) > 0 && !p.variants[i].quarantined {
 			all = append(all, m...)
 			v.only, v.all = int32(i), v.pools[i]
@@ -142,7 +150,7 @@ func (p *Program) newView(requested, ingress []string) *View {
 		}
 	}
 	if serving > 1 {
-		v.only, v.all = -1, p.newPool(all)
+		v.only, v.all = -1, p.newPool(p.plan, all)
 	}
 	usable := func(w weight) bool {
 		return w.variant >= 0 && v.pools[w.variant] != nil && !p.variants[w.variant].quarantined
@@ -152,8 +160,9 @@ func (p *Program) newView(requested, ingress []string) *View {
 			v.fallbacks = append(v.fallbacks, w.variant)
 		}
 	}
+	p.addResorts(v, spare)
 	for _, w := range p.weights {
-		if w.weight > 0 && usable(w) {
+		if w.weight > 0 && (usable(w) || p.keepsShare(w.variant, spare)) {
 			v.shareTotal += uint64(w.weight)
 			v.shares = append(v.shares, share{w.variant, v.shareTotal})
 		}

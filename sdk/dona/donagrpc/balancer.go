@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/resolver"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 type balancerBuilder struct{}
@@ -54,7 +56,7 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	b.byAddress = make(map[string]*connection, len(s.ResolverState.Endpoints))
 	serving := make(map[string]bool, len(found.endpoints))
 	for i := range found.endpoints {
-		if e := &found.endpoints[i]; !found.calls.Draining(e.ID) {
+		if e := &found.endpoints[i]; !found.calls.Draining(e.ID) && found.refused[e.ID] == nil {
 			serving[e.Address] = true
 		}
 	}
@@ -145,6 +147,11 @@ func (b *connections) moved(address string, c *connection, s balancer.SubConnSta
 	case connectivity.TransientFailure:
 		c.failed.Store(true)
 		b.problem = s.ConnectionError
+		for _, id := range c.ids {
+			if refused := b.found.refused[id]; refused != nil && flight.Refused(s.ConnectionError) {
+				refused()
+			}
+		}
 	}
 	b.count(c)
 	if c.state == connectivity.Idle {

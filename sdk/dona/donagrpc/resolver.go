@@ -22,7 +22,8 @@ type route struct {
 // found is what the resolver tells the balancer, as an attribute of its state.
 type found struct {
 	*route
-	endpoints []dona.Endpoint
+	endpoints []dona.Endpoint   // including the last resorts
+	refused   map[string]func() // of the last resorts, by endpoint ID
 }
 
 type foundKey struct{}
@@ -59,10 +60,14 @@ func (w *watcher) tell() {
 		}
 		return
 	}
+	refused := map[string]func(){}
+	for _, r := range flight.LastResorts(w.route.service) {
+		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
+	}
 	state := resolver.State{
 		Endpoints:     make([]resolver.Endpoint, 0, len(endpoints)),
 		ServiceConfig: w.config,
-		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints}),
+		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused}),
 	}
 	seen := make(map[string]bool, len(endpoints))
 	for i := range endpoints {

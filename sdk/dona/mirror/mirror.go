@@ -117,6 +117,9 @@ func (s *Snapshot) Apply(f *donav1.ConfigSnapshot) (*Snapshot, error) {
 		Service: old.GetService(), Version: f.GetVersion(), Checksum: f.GetChecksum(), Form: donav1.ConfigSnapshot_FORM_FULL,
 		Weights: old.GetWeights(), Residency: old.GetResidency(), Plan: old.GetPlan(), QuarantinedVariants: old.GetQuarantinedVariants(),
 	}
+	if next.LastResort = f.GetLastResort(); next.LastResort.GetUnchanged() {
+		next.LastResort = old.GetLastResort()
+	}
 	var err error
 	next.Endpoints, err = edit(old.GetEndpoints(), f.GetEndpoints(), f.GetRemovedEndpoints(), kind[*donav1.Endpoint]{
 		"endpoint", (*donav1.Endpoint).GetId, digest.EndpointItem, share}, &t)

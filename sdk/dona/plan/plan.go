@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -44,8 +45,25 @@ type Load struct {
 	latency  atomic.Uint64 // an estimate; 0 = never measured
 	failures atomic.Int64  // consecutive
 	ejected  atomic.Bool
-	_        [100]byte
+	retired  atomic.Bool
+	trial    atomic.Int64 // time of the last trial, since epoch
+	_        [88]byte
 }
+
+// Failures returns the number of consecutive failures.
+func (l *Load) Failures() int64 { return l.failures.Load() }
+
+// Trial admits at most one call per interval to a failing endpoint.
+func (l *Load) Trial(interval time.Duration) bool {
+	last, now := l.trial.Load(), int64(time.Since(epoch))
+	return (last == 0 || now-last >= int64(interval)) && l.trial.CompareAndSwap(last, now)
+}
+
+// Retire permanently marks the endpoint as gone. A Picker ignores the mark.
+func (l *Load) Retire() { l.retired.Store(true) }
+
+// Retired reports whether Retire was called.
+func (l *Load) Retired() bool { return l.retired.Load() }
 
 // AddFailure counts a failed call and returns the number of consecutive failures.
 func (l *Load) AddFailure() int64 { return l.failures.Add(1) }

@@ -211,7 +211,7 @@ func (x *Index) join(uid string, members []member, published *donav1.SyncedEndpo
 	}
 	return &donav1.SyncedEndpoint{
 		Id: uid, Address: netip.AddrPortFrom(m.ip, m.port).String(), Variant: p.variant, Region: x.regions[m.node], Zone: m.zone,
-		Draining: m.state == terminating, Failed: m.state == notReady,
+		Draining: m.state <= terminating, Stopped: m.state == stopped, Failed: m.state == notReady,
 	}, problem
 }
 

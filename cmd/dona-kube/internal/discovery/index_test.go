@@ -60,7 +60,8 @@ func TestEndpoints(t *testing.T) {
 		"starting":            {[]event{putSlice("true", "false")}, "", ""},
 		"published not ready": {[]event{putSlice("true", "true, serving: false")}, "", ""},
 		"unready":             {[]event{plain, putSlice("true", "false")}, serving + " failed", ""},
-		"terminating":         {[]event{plain, putSlice("true", "false, serving: false, terminating: true")}, serving + " draining", ""},
+		"terminating":         {[]event{plain, putSlice("true", "false, serving: false, terminating: true")}, serving + " draining stopped", ""},
+		"still serving":       {[]event{plain, putSlice("true", "false, serving: true, terminating: true")}, serving + " draining", ""},
 		"deleted":             {[]event{plain, deleteSlice}, "", ""},
 		"moved":               {[]event{plain, putSlice("first", "second"), deleteSlice}, serving, ""},
 		"IPv6":                {[]event{ipv6}, "web [2001:db8::1]:80 v1 eu", ""},
@@ -110,6 +111,9 @@ func describe(published map[publish.Key]*donav1.SyncedEndpoint) (text string) {
 		}
 		if e.GetDraining() {
 			text += " draining"
+		}
+		if e.GetStopped() {
+			text += " stopped"
 		}
 		if e.GetFailed() {
 			text += " failed"

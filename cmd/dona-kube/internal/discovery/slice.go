@@ -38,7 +38,8 @@ type member struct {
 type state int
 
 const (
-	terminating state = iota
+	stopped     state = iota // terminating and no longer serving
+	terminating              // but still serving
 	ready
 	notReady
 )
@@ -100,8 +101,10 @@ func selectPort(s *discoveryv1.EndpointSlice) (uint16, error) {
 // stateOf prefers serving to ready, which publishNotReadyAddresses forces to true.
 func stateOf(c discoveryv1.EndpointConditions) state {
 	switch {
-	case ptr.Deref(c.Terminating, false):
+	case ptr.Deref(c.Terminating, false) && ptr.Deref(c.Serving, true):
 		return terminating
+	case ptr.Deref(c.Terminating, false):
+		return stopped
 	case ptr.Deref(cmp.Or(c.Serving, c.Ready), true):
 		return ready
 	}

@@ -20,12 +20,13 @@ func (a *app) policyCommand() *cobra.Command {
 }
 
 type policyFlags struct {
-	regions                  []string
-	rule                     string
-	clear, hold, holdSet     bool
-	strategy, strategyConfig string
-	probe, probeConfig       string
-	perBatch, perBatchSet    bool
+	regions                   []string
+	rule                      string
+	clear, hold, holdSet      bool
+	strategy, strategyConfig  string
+	probe, probeConfig        string
+	perBatch, perBatchSet     bool
+	lastResort, lastResortSet bool
 }
 
 func (a *app) policySetCommand() *cobra.Command {
@@ -41,11 +42,13 @@ func (a *app) policySetCommand() *cobra.Command {
   dona policy set checkout --probe http --probe-config '{"path": "/healthz"}'
   dona policy set checkout --probe none
   dona policy set checkout --hold-new-variants
+  dona policy set checkout --last-resort=false
   dona policy set checkout --clear-residency`,
 		Args: positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.holdSet = cmd.Flags().Changed("hold-new-variants")
 			f.perBatchSet = cmd.Flags().Changed("audit-per-batch")
+			f.lastResortSet = cmd.Flags().Changed("last-resort")
 			request, err := f.request(a, args[0])
 			if err != nil {
 				return err
@@ -70,6 +73,7 @@ func (a *app) policySetCommand() *cobra.Command {
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
+	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
 	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
 	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
@@ -95,13 +99,16 @@ func (f *policyFlags) request(a *app, service string) (*donav1.SetServicePolicyR
 	if f.perBatchSet {
 		request.AuditPerBatch = &f.perBatch
 	}
+	if f.lastResortSet {
+		request.LastResort = &f.lastResort
+	}
 	if f.holdSet {
 		request.HoldNewVariants = &f.hold
 	}
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, usage("--clear-residency cannot be combined with --region")
-	case len(f.regions) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case len(f.regions) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && !f.lastResortSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, usage("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {

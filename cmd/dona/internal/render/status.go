@@ -39,6 +39,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	}
 	section(s.variants(reply))
 	section(s.endpoints(c.GetEndpoints()))
+	section(s.lastResort(c.GetLastResort().GetEndpoints()))
 	section(s.health(reply.GetChecks()))
 	section(s.Flags(c.GetFlags(), reply.GetExposures()))
 	section(s.exposures(reply.GetExposures()))
@@ -188,6 +189,24 @@ func (s Style) endpoints(endpoints []*donav1.Endpoint) []string {
 	return lines
 }
 
+// lastResort lists the endpoints that serve only requests without an eligible endpoint.
+func (s Style) lastResort(endpoints []*donav1.LastResortEndpoint) []string {
+	if len(endpoints) == 0 {
+		return nil
+	}
+	t := &table{}
+	t.add("LAST RESORT", "ADDRESS", "VARIANT", "REGION", "STATE")
+	for _, r := range endpoints[:min(len(endpoints), endpointLines)] {
+		e := r.GetEndpoint()
+		t.add(Clean(e.GetId()), Clean(e.GetAddress()), Clean(e.GetVariant()), dash(e.GetRegion()), strings.ToLower(strings.TrimPrefix(r.GetCause().String(), "CAUSE_")))
+	}
+	lines := t.lines(s)
+	if more := len(endpoints) - endpointLines; more > 0 {
+		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
+	}
+	return lines
+}
+
 // Policy shows what an operator set for a service, and the plan in use.
 func (s Style) Policy(reply *donav1.StatusReply) []string {
 	p := reply.GetPolicy()
@@ -222,6 +241,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	}
 	if p.GetAuditPerBatch() {
 		out = append(out, line("audit", "entries for each client report"))
+	}
+	if p.GetLastResortDisabled() {
+		out = append(out, line("fallback", "last-resort routing is off"))
 	}
 	if p.GetHoldNewVariants() {
 		out = append(out, line("variants", "new variants get no traffic until a rollout, weight or flag selects them"))

@@ -2,10 +2,12 @@ package flight
 
 import (
 	"math/bits"
+	"strings"
 	"sync"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
 const (
@@ -20,7 +22,21 @@ var (
 	SetOf func(service any) *Set
 	// Report ends a *dona.Pick with a Result.
 	Report func(pick any, r Result)
+	// LastResorts returns the usable endpoints that a *dona.Service does not list.
+	LastResorts func(service any) []LastResort
 )
+
+// LastResort is an endpoint that a pick may return although it is not listed.
+type LastResort struct {
+	Endpoint decide.Endpoint
+	Refused  func() // call it when the endpoint refuses a connection
+}
+
+// Refused reports whether a connection error means that nothing listens at the address.
+// It uses the text, because the error number differs by platform and gRPC can drop it.
+func Refused(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), "connection refused") || strings.Contains(err.Error(), "actively refused"))
+}
 
 // Set holds the calls in flight to one service. A single timer, which runs only
 // while there are calls, enforces their timeouts and reports the open ones.

@@ -235,6 +235,7 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 			*list = append(*list, &donav1.CallOutcome{
 				Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
 				UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: *n,
+				LastResort: k.program.LastResort(k.endpoint),
 			})
 		}
 	}

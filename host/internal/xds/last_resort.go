@@ -1,0 +1,48 @@
+package xds
+
+import (
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// addLastResort orders the snapshot's last resort into priorities, and returns the
+// weights to route by. A client moves to the next priority only if it cannot connect.
+func (c *config) addLastResort(s *donav1.ConfigSnapshot) []*donav1.VariantWeight {
+	r, weights := s.GetLastResort(), s.Weights
+	if len(r.GetWeights()) > 0 {
+		weights = r.Weights
+	}
+	add := func(endpoints []endpoint) {
+		if len(endpoints) > 0 {
+			c.resorts = append(c.resorts, endpoints)
+		}
+	}
+	spare := func(silent, weighted bool) []endpoint {
+		var all []*donav1.Endpoint
+		for _, e := range r.GetEndpoints() {
+			hasWeight := !c.weighted || slices.ContainsFunc(weights, func(w *donav1.VariantWeight) bool {
+				return w.Variant == e.Endpoint.Variant && w.Variant != r.Canary && w.Weight > 0
+			})
+			if (e.Cause == donav1.LastResortEndpoint_CAUSE_SILENT) == silent && hasWeight == weighted {
+				all = append(all, e.Endpoint)
+			}
+		}
+		usable, _, _ := c.convert(s, all)
+		return usable
+	}
+	for _, variant := range r.GetVariants() {
+		add(c.eligible[variant])
+	}
+	silent := spare(true, true)
+	add(spare(false, true))
+	add(spare(false, false))
+	add(silent)
+	add(spare(true, false))
+	// A silent stable variant keeps its share, or a bad canary would get all traffic.
+	if r.GetCanary() != "" && len(silent) > 0 && c.eligible[silent[0].variant] == nil {
+		c.eligible[silent[0].variant] = silent
+		return weights
+	}
+	return s.Weights
+}

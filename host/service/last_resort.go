@@ -1,0 +1,215 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/dona/digest"
+)
+
+const (
+	// maxLastResort limits a service's silent endpoints and, separately, the unhealthy
+	// and terminating ones that a snapshot offers.
+	maxLastResort    = 256
+	lastResortWeight = 100
+)
+
+// lastResortCause is unspecified for an endpoint that is eligible or must not be used. A
+// leased endpoint that drains is deregistering, and waits for its calls to stop.
+func lastResortCause(e *statev1.EndpointState) donav1.LastResortEndpoint_Cause {
+	switch {
+	case e.GetFailed(), e.GetOut() && !e.Draining:
+		return donav1.LastResortEndpoint_CAUSE_UNHEALTHY
+	case e.GetDraining() && e.Source != "" && !e.Stopped:
+		return donav1.LastResortEndpoint_CAUSE_TERMINATING
+	}
+	return donav1.LastResortEndpoint_CAUSE_UNSPECIFIED
+}
+
+// addLastResort completes a snapshot's routing: it lists what may serve a request without
+// an eligible endpoint, and applies what it can for clients that ignore that list.
+func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
+	c := s.Config
+	policy, err := p.Policy(tx, c.Service)
+	if err != nil {
+		return err
+	}
+	if policy.LastResortDisabled {
+		failOver(c)
+		return nil
+	}
+	state, err := loadLastResort(tx, c.Service)
+	if err != nil {
+		return err
+	}
+	configured, _, err := p.Weights(tx, c.Service) // a copy, which failOver does not change
+	if err != nil {
+		return err
+	}
+	r := &donav1.LastResort{Endpoints: s.lastResortEndpoints(state.Silent)}
+	r.Variants = otherVariants(c, r.Endpoints)
+	if w := configured.Weights; configured.RolloutId != "" && len(w) > 0 && (w[0].UnderAnalysis || w[0].Standby) {
+		r.Canary = w[0].Variant
+	}
+	s.degraded = s.fallBack(r)
+	if len(r.Endpoints)+len(r.Variants) == 0 {
+		return nil
+	}
+	if c.LastResort = r; !equalWeights(configured.Weights, c.Weights) {
+		r.Weights = configured.Weights
+	}
+	return nil
+}
+
+func equalWeights(a, b []*donav1.VariantWeight) bool {
+	return slices.EqualFunc(a, b, func(a, b *donav1.VariantWeight) bool { return proto.Equal(a, b) })
+}
+
+// permitted reports whether an endpoint's region and variant may serve as a last resort.
+// A variant that the split lists at 0% without standby was withdrawn on purpose.
+func permitted(c *donav1.ConfigSnapshot, e *donav1.Endpoint) bool {
+	regions := c.GetResidency().GetAllowedRegions()
+	return (len(regions) == 0 || slices.Contains(regions, e.Region)) && !slices.Contains(c.QuarantinedVariants, e.Variant) &&
+		!slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool {
+			return w.Variant == e.Variant && w.Weight+w.BasisPoints == 0 && !w.Standby
+		})
+}
+
+func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []*donav1.LastResortEndpoint) {
+	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, since int64) {
+		if e.GetId() != "" && permitted(s.Config, e) {
+			e = proto.CloneOf(e)
+			e.LbWeight = lastResortWeight
+			all = append(all, &donav1.LastResortEndpoint{Endpoint: e, Cause: cause, SilentUnixMs: since})
+		}
+	}
+	unclaimed := make(map[string]bool, len(silent)) // addresses
+	for _, e := range silent {
+		unclaimed[e.Endpoint.GetAddress()] = true
+	}
+	for _, e := range s.stored {
+		delete(unclaimed, e.message.Address)
+		if e.cause != 0 && len(all) < maxLastResort {
+			add(e.message, e.cause, 0)
+		}
+	}
+	for _, e := range silent {
+		// An older host registers an ID or address again without dropping the entry.
+		if _, registered := findEndpoint(s.stored, e.Endpoint.GetId()); !registered && unclaimed[e.Endpoint.GetAddress()] {
+			add(e.Endpoint, donav1.LastResortEndpoint_CAUSE_SILENT, e.SinceMs)
+		}
+	}
+	slices.SortFunc(all, func(a, b *donav1.LastResortEndpoint) int { return cmp.Compare(a.Endpoint.Id, b.Endpoint.Id) })
+	return all
+}
+
+func findEndpoint(items []*item[*donav1.Endpoint], id string) (int, bool) {
+	return slices.BinarySearchFunc(items, id, func(e *item[*donav1.Endpoint], id string) int { return cmp.Compare(e.id, id) })
+}
+
+// otherVariants lists the permitted variants that the split does not name, those with the
+// most eligible endpoints first.
+func otherVariants(c *donav1.ConfigSnapshot, spare []*donav1.LastResortEndpoint) []string {
+	if len(c.Weights) == 0 {
+		return nil
+	}
+	outside := func(e *donav1.Endpoint) bool {
+		return !slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == e.Variant })
+	}
+	eligible := map[string]int{}
+	for _, e := range spare {
+		if outside(e.Endpoint) {
+			eligible[e.Endpoint.Variant] = 0
+		}
+	}
+	for _, e := range c.Endpoints {
+		if e.LbWeight > 0 && outside(e) && permitted(c, e) {
+			eligible[e.Variant]++
+		}
+	}
+	names := slices.SortedFunc(maps.Keys(eligible), func(a, b string) int { return cmp.Or(eligible[b]-eligible[a], cmp.Compare(a, b)) })
+	return names[:min(len(names), maxLastResort)]
+}
+
+// fallBack changes the weights and endpoints if nothing else can serve, and describes the
+// last resort that is in use. Silent endpoints are never listed: a client that ignores
+// LastResort would not stop using them.
+func (s *Snapshot) fallBack(r *donav1.LastResort) string {
+	c := s.Config
+	if len(r.Endpoints)+len(r.Variants) == 0 {
+		failOver(c)
+		return standbyNote(c)
+	}
+	note := stableNote(c, r)
+	if moved, serves := moveWeights(c, r.Variants); serves {
+		return cmp.Or(note, moved)
+	}
+	unhealthy := 0
+	s.endpoints = slices.Clone(s.endpoints)
+	for _, e := range r.Endpoints {
+		if e.Cause == donav1.LastResortEndpoint_CAUSE_SILENT {
+			continue
+		}
+		unhealthy++
+		listed := &item[*donav1.Endpoint]{id: e.Endpoint.Id, message: e.Endpoint, hash: digest.EndpointItem(e.Endpoint)}
+		if at, found := findEndpoint(s.endpoints, listed.id); found {
+			s.endpoints[at] = listed
+		} else {
+			s.endpoints = slices.Insert(s.endpoints, at, listed)
+		}
+	}
+	c.Endpoints = messages(s.endpoints)
+	moveWeights(c, r.Variants)
+	return fmt.Sprintf("no endpoint is eligible; the last resort is %d unhealthy or terminating and %d silent", unhealthy, len(r.Endpoints)-unhealthy)
+}
+
+// moveWeights gives all traffic to a standby variant or one of others, unless the split
+// can serve. It reports whether anything serves now.
+func moveWeights(c *donav1.ConfigSnapshot, others []string) (note string, serves bool) {
+	failOver(c)
+	serving := servingVariants(c)
+	if len(c.Weights) == 0 {
+		return "", len(serving) > 0
+	}
+	if slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool { return w.Weight > 0 && serving[w.Variant] }) {
+		return standbyNote(c), true
+	}
+	at := slices.IndexFunc(others, func(variant string) bool { return serving[variant] })
+	if at < 0 {
+		return "", false
+	}
+	for _, w := range c.Weights {
+		w.Weight, w.BasisPoints = 0, 0
+	}
+	c.Weights = append(c.Weights, &donav1.VariantWeight{Variant: others[at], Weight: 100})
+	return fmt.Sprintf("variant %s serves as a last resort because no variant with weight has an eligible endpoint: set the weights or restore the endpoints", others[at]), true
+}
+
+func standbyNote(c *donav1.ConfigSnapshot) string {
+	for _, w := range c.Weights {
+		if w.Weight > 0 && w.Standby {
+			return failedOver(w.Variant)
+		}
+	}
+	return ""
+}
+
+// stableNote describes a rollout whose stable variant keeps its share on last-resort endpoints.
+func stableNote(c *donav1.ConfigSnapshot, r *donav1.LastResort) string {
+	if r.Canary == "" || len(c.Weights) < 2 {
+		return ""
+	}
+	stable := c.Weights[1]
+	if stable.Weight == 0 || servingVariants(c)[stable.Variant] ||
+		!slices.ContainsFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool { return e.Endpoint.Variant == stable.Variant }) {
+		return ""
+	}
+	return fmt.Sprintf("stable variant %s has no eligible endpoint; callers try its unhealthy or silent ones as a last resort before the canary", stable.Variant)
+}

@@ -1,0 +1,186 @@
+package service
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// An endpoint is silent if its lease ended without a deregistration. It leaves the
+// snapshot's endpoints, but its application may still serve, so it is kept as a last resort.
+
+// useResolution limits how often reports of last-resort calls are written.
+const useResolution = 10 * time.Second
+
+func lastResortKey(service string) string { return "svc/" + service + "/lastresort" }
+
+// addressKey uses a hash, because an address can exceed the store's key length.
+func addressKey(address string) string {
+	sum := sha256.Sum256([]byte(address))
+	return "address/" + hex.EncodeToString(sum[:])
+}
+
+func loadLastResort(tx store.ReadTx, service string) (*statev1.LastResortState, error) {
+	state := new(statev1.LastResortState)
+	_, err := loadDerived(tx, lastResortKey(service), state)
+	return state, err
+}
+
+// retireEndpoint keeps the endpoint of an ended lease as silent, or releases its address.
+func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointState, reason session.Reason) error {
+	service, e := lease.Scope, old.Endpoint
+	if lost := reason == session.Broken || reason == session.Expired; !lost || old.Draining && !old.Failed {
+		return releaseAddress(tx, service, e)
+	}
+	if _, err := tx.GetMany(addressKey(e.Address), lastResortKey(service)); err != nil {
+		return err // prefetch, for one round trip
+	}
+	if owned, err := ownsAddress(tx, service, e); err != nil || !owned {
+		return err
+	}
+	// An endpoint that an older host registered has no owner record yet.
+	if err := store.Save(tx, addressKey(e.Address), &statev1.AddressOwner{Service: service, EndpointId: e.Id}); err != nil {
+		return err
+	}
+	state, err := loadLastResort(tx, service)
+	if err != nil {
+		return err
+	}
+	state.Silent = slices.DeleteFunc(state.Silent, func(s *statev1.SilentEndpoint) bool { return s.Endpoint.GetId() == e.Id })
+	if len(state.Silent) >= maxLastResort {
+		if err := releaseAddress(tx, service, state.Silent[0].Endpoint); err != nil {
+			return err
+		}
+		state.Silent = state.Silent[1:]
+	}
+	now := tx.Now().UnixMilli()
+	state.Silent = append(state.Silent, &statev1.SilentEndpoint{Endpoint: e, Identity: lease.Identity, RegisteredMs: old.RegisteredMs, SinceMs: now, ServedMs: now})
+	return store.Save(tx, lastResortKey(service), state)
+}
+
+// dropSilent removes the silent endpoints that match. If there were any, the caller must
+// touch the service.
+func dropSilent(tx store.Tx, service string, match func(*statev1.SilentEndpoint) bool) (dropped bool, err error) {
+	state, err := loadLastResort(tx, service)
+	if err != nil {
+		return false, err
+	}
+	var kept []*statev1.SilentEndpoint
+	var gone []*donav1.Endpoint
+	var keys []string
+	for _, s := range state.Silent {
+		if match(s) {
+			gone, keys = append(gone, s.Endpoint), append(keys, addressKey(s.Endpoint.GetAddress()))
+		} else {
+			kept = append(kept, s)
+		}
+	}
+	if len(gone) == 0 {
+		return false, nil
+	}
+	if _, err := tx.GetMany(keys...); err != nil {
+		return false, err // prefetch, for one round trip
+	}
+	for _, e := range gone {
+		if err := releaseAddress(tx, service, e); err != nil {
+			return false, err
+		}
+	}
+	if state.Silent = kept; len(kept) == 0 {
+		return true, tx.Delete(lastResortKey(service))
+	}
+	return true, store.Save(tx, lastResortKey(service), state)
+}
+
+// claimAddress makes a new or changed endpoint the owner of its address, and drops the
+// silent endpoints that had its address or ID. old may be nil. The caller touches service.
+func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoint) error {
+	var owner statev1.AddressOwner
+	if _, err := loadDerived(tx, addressKey(e.Address), &owner); err != nil {
+		return err
+	}
+	sameAddress := func(s *statev1.SilentEndpoint) bool { return s.Endpoint.GetAddress() == e.Address }
+	if owner.Service != "" && owner.Service != service {
+		dropped, err := dropSilent(tx, owner.Service, sameAddress)
+		if dropped && err == nil {
+			err = ignoreDamage(p.touch(tx, owner.Service, change{urgent: true}))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := dropSilent(tx, service, func(s *statev1.SilentEndpoint) bool { return sameAddress(s) || s.Endpoint.GetId() == e.Id }); err != nil {
+		return err
+	}
+	if old != nil {
+		if err := releaseAddress(tx, service, old); err != nil {
+			return err
+		}
+	}
+	return store.Save(tx, addressKey(e.Address), &statev1.AddressOwner{Service: service, EndpointId: e.Id})
+}
+
+// ownsAddress reports whether no other endpoint has registered the address since e did.
+func ownsAddress(tx store.ReadTx, service string, e *donav1.Endpoint) (bool, error) {
+	var owner statev1.AddressOwner
+	_, err := loadDerived(tx, addressKey(e.GetAddress()), &owner)
+	return owner.Service == "" || owner.Service == service && owner.EndpointId == e.GetId(), err
+}
+
+func releaseAddress(tx store.Tx, service string, e *donav1.Endpoint) error {
+	if owned, err := ownsAddress(tx, service, e); err != nil || !owned {
+		return err
+	}
+	return tx.Delete(addressKey(e.GetAddress()))
+}
+
+// prefetchAddresses reads the address records of endpoint records in one round trip.
+func prefetchAddresses(tx store.ReadTx, endpoints []store.Record) error {
+	var keys []string
+	for _, rec := range endpoints {
+		var state statev1.EndpointState
+		if parse("", rec.Value, &state) == nil {
+			keys = append(keys, addressKey(state.Endpoint.Address))
+		}
+	}
+	_, err := tx.GetMany(keys...)
+	return err
+}
+
+// noteLastResortCalls records that callers use a last resort, and which silent endpoints
+// still serve them.
+func noteLastResortCalls(tx store.Tx, service string, calls []*donav1.CallOutcome) error {
+	if !slices.ContainsFunc(calls, (*donav1.CallOutcome).GetLastResort) {
+		return nil
+	}
+	state, err := loadLastResort(tx, service)
+	if err != nil {
+		return err
+	}
+	served := map[string]bool{}
+	for _, c := range calls {
+		served[c.EndpointId] = served[c.EndpointId] || c.LastResort && c.Success
+	}
+	now, changed := tx.Now().UnixMilli(), false
+	refresh := func(ms *int64) {
+		if now-*ms >= useResolution.Milliseconds() {
+			*ms, changed = now, true
+		}
+	}
+	refresh(&state.UsedMs)
+	for _, s := range state.Silent {
+		if served[s.Endpoint.GetId()] {
+			refresh(&s.ServedMs)
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return store.Save(tx, lastResortKey(service), state)
+}

@@ -1,0 +1,86 @@
+package dona
+
+import (
+	"math/bits"
+	"slices"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+)
+
+// guardFailures is how many of a variant's last 32 calls must fail before it is suspect.
+const guardFailures = 5
+
+// canaryGuard stands in for rollout analysis while no host confirms the snapshot. It moves
+// this client's traffic off a canary that fails at least twice as often as stable, and
+// back if stable then does no better. A confirmed snapshot discards it.
+type canaryGuard struct {
+	variant          string
+	normal, avoiding *state
+
+	mu             sync.Mutex
+	canary, stable recentCalls
+}
+
+// recentCalls holds the outcomes of the last 32 calls.
+type recentCalls struct {
+	failed uint32 // one bit per call
+	count  int
+}
+
+func (r *recentCalls) add(success bool) {
+	if r.failed, r.count = r.failed<<1, min(r.count+1, 32); !success {
+		r.failed |= 1
+	}
+}
+
+func (r *recentCalls) failures() int { return bits.OnesCount32(r.failed) }
+
+func (r *recentCalls) rate() float64 { return float64(r.failures()) / float64(max(r.count, 1)) }
+
+// useStale routes by the held snapshot, marked as stale. Only the watch calls it.
+func (s *Service) useStale() {
+	normal, config := &state{program: s.held.program, stale: true}, s.held.snapshot.Config()
+	var guard *canaryGuard
+	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {
+		canary := config.Weights[at].Variant
+		if program, err := decide.Compile(demote(config, canary), &s.loads); err == nil {
+			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: true}}
+		}
+	}
+	s.guard.Store(guard)
+	s.current.Store(normal)
+}
+
+// demote returns a snapshot in which a canary's endpoints are only a last resort.
+func demote(config *donav1.ConfigSnapshot, canary string) *donav1.ConfigSnapshot {
+	r := &donav1.LastResort{}
+	proto.Merge(r, config.LastResort)
+	r.Canary = canary
+	for _, e := range config.Endpoints {
+		if e.Variant == canary && e.LbWeight > 0 {
+			r.Endpoints = append(r.Endpoints, &donav1.LastResortEndpoint{Endpoint: e, Cause: donav1.LastResortEndpoint_CAUSE_UNHEALTHY})
+		}
+	}
+	return withLastResort(config, r)
+}
+
+func (g *canaryGuard) observe(s *Service, variant string, success bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if variant == g.variant {
+		g.canary.add(success)
+		if !success && g.canary.failures() >= guardFailures && g.canary.rate() >= 2*g.stable.rate() && s.current.CompareAndSwap(g.normal, g.avoiding) {
+			s.client.opts.log.Warn("avoiding a failing canary until a host is reachable", "service", s.name, "variant", g.variant)
+		}
+		return
+	}
+	g.stable.add(success)
+	if !success && g.stable.failures() >= guardFailures && g.stable.rate() >= g.canary.rate() && s.current.CompareAndSwap(g.avoiding, g.normal) {
+		g.canary, g.stable = recentCalls{}, recentCalls{}
+		s.client.opts.log.Warn("using the canary again because stable fails too", "service", s.name, "variant", g.variant)
+	}
+}
