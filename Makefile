@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git gunicorn ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
@@ -45,7 +45,7 @@ RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,servi
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 
 # Packages that test separately built programs, which the race detector does not see.
-PROGRAM_PKGS := $(LONG_PKGS) ./cmd/dona/internal/e2e ./cmd/dona/internal/scaffold
+PROGRAM_PKGS := $(LONG_PKGS) ./cmd/internal/systest/soak ./cmd/dona/internal/e2e ./cmd/dona/internal/scaffold
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
@@ -101,6 +101,11 @@ race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; re
 .PHONY: faults
 faults: tools ## run the fault injection tests; REPEAT=1 runs more rounds
 	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(FAULT_PKGS)
+
+.PHONY: soak
+soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL and COMMIT
+	@.ci/install redis-server
+	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),5)
 
 .PHONY: compat
 compat: ## check the API, stored data and clients against the last release

@@ -1,0 +1,172 @@
+package systest
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+)
+
+// Cluster is a set of hosts with mTLS on one Redis server.
+type Cluster struct {
+	*System
+	Redis    *Redis
+	Hosts    []*Host
+	Admin    string // the operator's identity directory
+	Bundle   string // the trust bundle file
+	Operator *Link  // used by Dona
+}
+
+// Host is one dona-host process.
+type Host struct {
+	*Process
+	Config    string
+	DataDir   string
+	GRPC      string
+	Bootstrap string
+	Store     *Relay           // from this host to Redis
+	Peers     *Relay           // from other hosts to this one
+	Conn      *grpc.ClientConn // with the operator's identity, through no relay
+}
+
+// StartCluster starts Redis and the named hosts as the operations guide does.
+// settings is YAML that is appended to each host's generated configuration.
+func (s *System) StartCluster(settings string, names ...string) *Cluster {
+	s.t.Helper()
+	c := &Cluster{System: s, Redis: s.StartRedis(), Admin: s.Path(names[0], "admin/operator")}
+	c.Bundle = filepath.Join(c.Admin, "bundle.pem")
+	for _, name := range names {
+		c.Hosts = append(c.Hosts, c.startHost(name, settings))
+	}
+	c.Operator = c.Link()
+	return c
+}
+
+func (c *Cluster) startHost(name, settings string) *Host {
+	c.t.Helper()
+	h := &Host{
+		Config: c.Path(name, "dona.yaml"), DataDir: c.Path(name, "data"),
+		GRPC: c.Address(), Bootstrap: c.Address(), Store: c.Relay(c.Redis.Address),
+	}
+	h.Peers = c.Relay(h.GRPC)
+	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", c.Address(),
+		"--store", "redis://" + h.Store.Address, "--redis-password-file", c.Write(name+".password", RedisPassword)}
+	if len(c.Hosts) > 0 {
+		args = append(args, "--join", c.Hosts[0].DataDir)
+	}
+	_, err := c.Run(c.Program("dona-host"), args...)
+	Must(c.t, err)
+	generated, err := os.ReadFile(h.Config)
+	Must(c.t, err)
+	Must(c.t, os.WriteFile(h.Config, append(generated, settings...), 0o600))
+	h.Process = c.Start(name, nil, c.Program("dona-host"), "--config", h.Config, "--grpc-advertise", h.Peers.Address)
+
+	admin, err := svidfile.Open(c.Admin, svidfile.Options{})
+	Must(c.t, err)
+	h.Conn, err = grpc.NewClient(h.GRPC, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(admin))),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, MaxDelay: time.Second},
+			MinConnectTimeout: 5 * time.Second,
+		}))
+	Must(c.t, err)
+	c.t.Cleanup(func() {
+		_ = h.Conn.Close()
+		_ = admin.Close()
+	})
+	Eventually(c.t, func() error {
+		if exited, how := h.Exited(); exited {
+			c.t.Fatalf("%s exited: %s", name, how)
+		}
+		_, err := donav1.NewControlPlaneClient(h.Conn).ListServices(c.t.Context(), &donav1.ListServicesRequest{})
+		return err
+	})
+	return h
+}
+
+// Link is one machine's connection to the cluster: a relay to each listener, in
+// the order of Cluster.Hosts.
+type Link struct {
+	GRPC      []*Relay
+	Bootstrap []*Relay
+}
+
+// Link starts the relays of a new link.
+func (c *Cluster) Link() *Link {
+	c.t.Helper()
+	l := &Link{}
+	for _, h := range c.Hosts {
+		l.GRPC = append(l.GRPC, c.Relay(h.GRPC))
+		l.Bootstrap = append(l.Bootstrap, c.Relay(h.Bootstrap))
+	}
+	return l
+}
+
+// Hosts returns the value of --host.
+func (l *Link) Hosts() string { return addresses(l.GRPC) }
+
+// Env returns the variables that make a program use this link.
+func (l *Link) Env() []string {
+	return []string{"DONA_HOST=" + l.Hosts(), "DONA_BOOTSTRAP=" + addresses(l.Bootstrap)}
+}
+
+func addresses(relays []*Relay) string {
+	var all []string
+	for _, r := range relays {
+		all = append(all, r.Address)
+	}
+	return strings.Join(all, ",")
+}
+
+// Dona runs the CLI as the operator. The command is split at spaces, and args are
+// appended unchanged.
+func (c *Cluster) Dona(command string, args ...string) ([]byte, error) {
+	global := []string{"--host", c.Operator.Hosts(), "--identity", c.Admin}
+	return c.Run(c.Program("dona"), append(append(global, strings.Fields(command)...), args...)...)
+}
+
+// MustDona repeats an idempotent command until it succeeds, because a store call
+// can time out on a busy machine.
+func (c *Cluster) MustDona(command string, args ...string) (out []byte) {
+	c.t.Helper()
+	Eventually(c.t, func() (err error) {
+		out, err = c.Dona(command, args...)
+		return err
+	})
+	return out
+}
+
+// Enroll issues an identity such as svc/web with a single-use token, and returns
+// its directory.
+func (c *Cluster) Enroll(name, path string) string {
+	c.t.Helper()
+	subject := "--path " + path
+	if service, ok := strings.CutPrefix(path, "svc/"); ok {
+		subject = "--service " + service
+	}
+	dir := c.Path(name + ".id")
+	Eventually(c.t, func() error {
+		var created struct{ Token string }
+		Must(c.t, json.Unmarshal(c.MustDona("--json svid token create "+subject), &created))
+		_, err := c.Run(c.Program("dona"), "svid", "issue", "--bootstrap", c.Hosts[0].Bootstrap,
+			"--ca-file", c.Bundle, "--token", created.Token, "--out", dir)
+		return err
+	})
+	return dir
+}
+
+// Certificate reads the leaf certificate in an identity directory.
+func Certificate(dir string) (*x509.Certificate, error) {
+	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
+	return pair.Leaf, err
+}

@@ -1,0 +1,22 @@
+package systest
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// limitFileSize changes only the soft limit, which needs no privileges to undo.
+func limitFileSize(pid int, full bool) error {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
+		return err
+	}
+	if full {
+		limit.Cur = 0
+	}
+	if err := unix.Prlimit(pid, unix.RLIMIT_FSIZE, &limit, nil); !errors.Is(err, unix.ESRCH) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package systest
+
+import (
+	"os"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/dodona-project/dodona/host/spawn"
+)
+
+// Process is a command that can be stopped and started again. Its output goes to
+// logs/NAME.log. It is safe for concurrent use, and is killed when the test ends.
+type Process struct {
+	Name string
+	Log  *Log
+
+	system  *System
+	program string
+	args    []string
+	env     []string
+
+	mu       sync.Mutex
+	child    *spawn.Child // nil until started
+	stopped  bool         // by Kill or Stop
+	diskFull bool
+}
+
+// Start starts a command with additional environment variables.
+func (s *System) Start(name string, env []string, program string, args ...string) *Process {
+	s.t.Helper()
+	log, err := newLog(s.Path(name+".fifo"), s.Path("logs", name+".log"))
+	Must(s.t, err)
+	p := &Process{Name: name, Log: log, system: s, program: program, args: args, env: env}
+	s.t.Cleanup(func() {
+		p.Kill()
+		log.release()
+	})
+	Must(s.t, p.Start())
+	return p
+}
+
+// Start starts the command again, unless it is running.
+func (p *Process) Start() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.running() {
+		return nil
+	}
+	output, err := p.Log.writer()
+	if err != nil {
+		return err
+	}
+	child, err := p.system.spawner.Start(p.Name, p.program, p.args, p.env, output)
+	if err != nil {
+		return err
+	}
+	p.child, p.stopped = child, false
+	if p.diskFull {
+		return limitFileSize(child.PID(), true)
+	}
+	return nil
+}
+
+func (p *Process) running() bool {
+	if p.child == nil {
+		return false
+	}
+	ended, _ := p.child.Ended()
+	return !ended
+}
+
+// Exited reports whether the process has exited without Kill or Stop, and how.
+func (p *Process) Exited() (bool, string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.stopped {
+		return false, ""
+	}
+	return p.child.Ended()
+}
+
+func (p *Process) markStopped() *spawn.Child {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopped = true
+	return p.child
+}
+
+// Kill sends SIGKILL to the process group and waits for the exit.
+func (p *Process) Kill() {
+	if child := p.markStopped(); child != nil {
+		child.Kill()
+	}
+}
+
+// Stop sends SIGTERM, and reports whether the process had to be killed after timeout.
+func (p *Process) Stop(timeout time.Duration) (killed bool) { return p.markStopped().Stop(timeout) }
+
+// PID returns the process ID, or 0 if the process is not running.
+func (p *Process) PID() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.running() {
+		return 0
+	}
+	return p.child.PID()
+}
+
+// Signal signals the process if it is running.
+func (p *Process) Signal(signal syscall.Signal) {
+	if pid := p.PID(); pid != 0 {
+		_ = syscall.Kill(pid, signal) // fails only if it has just exited
+	}
+}
+
+// SignalChildren signals the processes that this one started, such as plugins or
+// the command of dona register. It requires Linux.
+func (p *Process) SignalChildren(signal syscall.Signal) {
+	parent := p.PID()
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && parent != 0 && spawn.ParentOf(pid) == parent {
+			_ = syscall.Kill(pid, signal)
+		}
+	}
+}
+
+// SetDiskFull makes every write to a regular file fail, also after a restart. It
+// requires Linux.
+func (p *Process) SetDiskFull(full bool) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.diskFull = full
+	if !p.running() {
+		return nil
+	}
+	return limitFileSize(p.child.PID(), full)
+}

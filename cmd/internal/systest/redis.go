@@ -1,0 +1,42 @@
+package systest
+
+import (
+	"context"
+	"net"
+	"os"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+)
+
+// RedisPassword is the password that StartRedis requires.
+const RedisPassword = "systest"
+
+// Redis is a server with the settings that the operations guide recommends.
+type Redis struct {
+	*Process
+	Address string
+	Dir     string
+}
+
+// StartRedis starts a server and waits until it responds.
+func (s *System) StartRedis() *Redis {
+	s.t.Helper()
+	r := &Redis{Address: s.Address(), Dir: s.Path("redis")}
+	Must(s.t, os.Mkdir(r.Dir, 0o700))
+	ip, port, _ := net.SplitHostPort(r.Address)
+	r.Process = s.Start("redis", nil, Tool(s.t, "redis-server"), "--bind", ip, "--port", port, "--dir", r.Dir,
+		"--requirepass", RedisPassword, "--save", "", "--appendonly", "yes", "--appendfsync", "always")
+	Eventually(s.t, func() error { return r.Do(RedisPassword, "PING") })
+	return r
+}
+
+// Do sends one command on a new connection.
+func (r *Redis) Do(password string, command ...any) error {
+	client := redis.NewClient(&redis.Options{
+		Addr: r.Address, Password: password, Protocol: 2, DisableIdentity: true, ReadTimeout: Patience,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	})
+	defer client.Close()
+	return client.Do(context.Background(), command...).Err()
+}

@@ -1,0 +1,158 @@
+package systest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Impairment is what a relay does to the data in one direction.
+type Impairment struct {
+	Drop  bool // hold data until the impairment ends, as TCP retransmission does
+	Reset bool // reset each connection that carries data
+	Delay time.Duration
+}
+
+// Relay is a TCP link that can be impaired in each direction. It always accepts
+// connections, and resets those that its target refuses.
+type Relay struct {
+	Address string
+
+	target string
+
+	mu      sync.Mutex
+	current [2]Impairment // requests, responses
+	changed chan struct{} // closed when current changes
+}
+
+// Relay starts a relay to target, which runs until the test ends.
+func (s *System) Relay(target string) *Relay {
+	s.t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	Must(s.t, err)
+	r := &Relay{Address: listener.Addr().String(), target: target, changed: make(chan struct{})}
+	ctx, cancel := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	all.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			all.Go(func() { r.serve(ctx, client.(*net.TCPConn)) })
+		}
+	})
+	s.t.Cleanup(func() {
+		cancel()
+		_ = listener.Close()
+		all.Wait()
+	})
+	return r
+}
+
+// Impair replaces the impairments of both directions. Zero values repair the link.
+func (r *Relay) Impair(requests, responses Impairment) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current = [2]Impairment{requests, responses}
+	close(r.changed)
+	r.changed = make(chan struct{})
+}
+
+func (r *Relay) serve(ctx context.Context, client *net.TCPConn) {
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", r.target)
+	if err != nil {
+		r.await(ctx, 1, time.Now()) // the refusal is a response
+		reset(client)
+		return
+	}
+	server := conn.(*net.TCPConn)
+	keep := context.AfterFunc(ctx, func() {
+		reset(client)
+		reset(server)
+	})
+	var both sync.WaitGroup
+	both.Go(func() { r.forward(ctx, abort, 0, client, server) })
+	both.Go(func() { r.forward(ctx, abort, 1, server, client) })
+	both.Wait()
+	if ctx.Err() == nil && keep() {
+		_ = client.Close()
+		_ = server.Close()
+	}
+}
+
+// segment is the result of one read.
+type segment struct {
+	data []byte
+	err  error
+	sent time.Time
+}
+
+// forward copies one direction. Closing a connection is impaired like its data.
+func (r *Relay) forward(ctx context.Context, abort func(), direction int, from, to *net.TCPConn) {
+	inFlight := make(chan segment, 64)
+	go func() {
+		defer close(inFlight)
+		for buffer := make([]byte, 8<<10); ; {
+			n, err := from.Read(buffer)
+			select {
+			case inFlight <- segment{slices.Clone(buffer[:n]), err, time.Now()}:
+			case <-ctx.Done():
+				return
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	for s := range inFlight {
+		if !r.await(ctx, direction, s.sent) {
+			abort()
+			return
+		}
+		switch {
+		case s.err == nil:
+			_, _ = to.Write(s.data) // the other direction reports a broken connection
+		case errors.Is(s.err, io.EOF):
+			_ = to.CloseWrite()
+		default:
+			abort()
+		}
+	}
+}
+
+// await waits until a segment may be delivered. It returns false for a reset.
+func (r *Relay) await(ctx context.Context, direction int, sent time.Time) bool {
+	for ctx.Err() == nil {
+		r.mu.Lock()
+		impairment, changed := r.current[direction], r.changed
+		r.mu.Unlock()
+		var due <-chan time.Time
+		switch left := time.Until(sent.Add(impairment.Delay)); {
+		case impairment.Reset:
+			return false
+		case impairment.Drop:
+		case left <= 0:
+			return true
+		default:
+			due = time.After(left)
+		}
+		select {
+		case <-due:
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+func reset(conn *net.TCPConn) {
+	_ = conn.SetLinger(0)
+	_ = conn.Close()
+}

@@ -1,0 +1,221 @@
+//go:build linux
+
+package soak
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+const (
+	availability = "Availability"
+	safety       = "Safety"
+	recovery     = "Recovery"
+)
+
+// canaryDeadline is how long a caller may keep using a canary that fails every
+// request. Without a host, a caller needs up to 10 s to notice that it is alone.
+const canaryDeadline = 15 * time.Second
+
+// exceptions are the failed requests that no design could avoid although an instance
+// can serve. The availability guide lists the same ones.
+var exceptions = []struct {
+	name    string
+	applies func(*history, request) bool
+}{
+	{"the caller itself was down", func(h *history, r request) bool {
+		return h.down(r.caller, r.span) || r.refused && !h.any(r.caller, span{h.lastRestart(r.caller, r.end), r.start}, responded)
+	}},
+	{"in flight on an instance that hung or died", func(h *history, r request) bool {
+		return slices.ContainsFunc(h.instances, func(i instance) bool {
+			probes := around(h.probes[i.name], r.span)
+			hung := slices.ContainsFunc(probes, func(p probe) bool { return p.hung })
+			died := len(probes) > 0 && probes[0].ok && !allOK(probes)
+			return i.service == r.service && (hung && r.timedOut || (hung || died) && r.status == http.StatusBadGateway)
+		})
+	}},
+	{"the caller had not learned of a recovered instance", func(h *history, r request) bool {
+		return !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) && h.known(i, r) })
+	}},
+	{"a bad canary had not been detected yet", func(h *history, r request) bool {
+		return h.instance(r.body).variant == "bad" && !h.canaryOverdue(r)
+	}},
+	{"a gateway with exclusive proxies fails closed", func(h *history, r request) bool {
+		return h.exclusive && r.caller == "gateway" && r.status == http.StatusServiceUnavailable && r.end > h.began+snapshotValidity/2
+	}},
+}
+
+type violation struct {
+	at              time.Duration
+	guarantee, text string
+}
+
+type verdict struct {
+	began      time.Duration
+	violations []violation
+	excused    map[string]int // failed requests, by reason
+}
+
+// judge compares the recorded requests and rollouts with the guarantees.
+func (h *history) judge() verdict {
+	v := verdict{began: h.began, violations: slices.Clone(h.violations), excused: map[string]int{}}
+	for _, r := range h.requests {
+		violate := func(guarantee, format string, args ...any) {
+			v.violations = append(v.violations, violation{r.start, guarantee, r.caller + " " + fmt.Sprintf(format, args...)})
+		}
+		switch served := h.instance(r.body); {
+		case served.region == "us":
+			violate(safety, "reached %s in a forbidden region", served.name)
+		case served.variant == "old":
+			violate(safety, "reached %s, which was rolled back", served.name)
+		case r.status == http.StatusOK && served.service == r.service, r.start < h.began:
+		case h.excuse(r) != "":
+			v.excused[h.excuse(r)]++
+		case served.variant == "bad":
+			violate(availability, "still used the failing canary after %s", canaryDeadline)
+		default:
+			violate(availability, "returned %d for %s although an instance could serve", r.status, r.service)
+		}
+	}
+	for _, s := range h.undone {
+		// A rollback is undone by design if stable turns out not to serve.
+		if s.start -= canaryDeadline; h.stableServes(s) && !h.down(storeData, s) {
+			v.violations = append(v.violations, violation{s.end, safety, "an acknowledged rollback was undone although stable could serve"})
+		}
+	}
+	return v
+}
+
+// excuse returns why a failed request is no violation, or "".
+func (h *history) excuse(r request) string {
+	if !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) }) {
+		return "no permitted instance could serve"
+	}
+	for _, e := range exceptions {
+		if e.applies(h, r) {
+			return e.name
+		}
+	}
+	if r.timedOut && h.down(observer, r.span) {
+		return "not judged: the test machine was starved"
+	}
+	return ""
+}
+
+// canServe reports whether an instance was permitted for a request and responded to
+// the observer before, during and after it.
+func (h *history) canServe(i instance, r request) bool {
+	permitted := i.variant == "v1" || i.variant == "good" && allOK(around(h.goodHasWeight, r.span))
+	return i.service == r.service && i.region == "eu" && permitted && h.serves(i, r.span)
+}
+
+func (h *history) serves(i instance, s span) bool {
+	return allOK(around(h.probes[i.name], s)) && !h.down(i.name, s)
+}
+
+// stableServes reports whether every stable instance of shop served throughout s.
+func (h *history) stableServes(s span) bool {
+	return !slices.ContainsFunc(h.instances, func(i instance) bool {
+		return i.service == "shop" && i.variant == "v1" && i.region == "eu" && !h.serves(i, s)
+	})
+}
+
+// known reports whether the caller has used an instance since that last failed. The
+// recovery checks limit how long this may take. A gateway keeps nothing across a restart.
+func (h *history) known(i instance, r request) bool {
+	var since time.Duration
+	for _, p := range h.probes[i.name] {
+		if !p.ok && p.start > h.began && p.end < r.start {
+			since = p.end
+		}
+	}
+	for _, s := range h.outages[i.name] {
+		if s.end < r.start {
+			since = max(since, s.end)
+		}
+	}
+	if r.caller == "gateway" {
+		since = max(since, h.lastRestart(r.caller, r.end))
+	}
+	return h.any(r.caller, span{since, r.start}, func(earlier request) bool { return earlier.body == i.name })
+}
+
+// canaryOverdue reports whether the bad canary still gets a real share of a caller's
+// requests, canaryDeadline after it failed one. Occasional trials do not count.
+func (h *history) canaryOverdue(r request) bool {
+	const window = 5 * time.Second
+	whole := span{r.start - canaryDeadline - window, r.start}
+	restarted := slices.ContainsFunc(h.badStarts, func(at time.Duration) bool { return at > whole.start+window && at < whole.end })
+	if restarted || !h.stableServes(whole) || h.down(r.caller, whole) || h.down(observer, whole) {
+		return false
+	}
+	var early, recent, total int
+	for _, other := range h.requests {
+		if other.caller != r.caller || other.service != r.service || !other.overlaps(whole) {
+			continue
+		}
+		bad := 0
+		if other.body == r.body {
+			bad = 1
+		}
+		if other.start < whole.start+window {
+			early += bad
+		} else if other.start > whole.end-window {
+			recent, total = recent+bad, total+1
+		}
+	}
+	return early > 0 && recent >= 5 && recent*4 >= total
+}
+
+func responded(r request) bool { return r.status != 0 }
+
+// any reports whether a request of a caller that lies within s matches.
+func (h *history) any(caller string, s span, matches func(request) bool) bool {
+	return slices.ContainsFunc(h.requests, func(r request) bool {
+		return r.caller == caller && r.start >= s.start && r.end <= s.end && matches(r)
+	})
+}
+
+func (h *history) lastRestart(name string, before time.Duration) (last time.Duration) {
+	for _, at := range h.restarts[name] {
+		if at <= before {
+			last = at
+		}
+	}
+	return last
+}
+
+// around returns the probes from the last before s to the first after it, or none if
+// either is missing.
+func around(probes []probe, s span) []probe {
+	first := slices.IndexFunc(probes, func(p probe) bool { return p.end > s.start }) - 1
+	last := slices.IndexFunc(probes, func(p probe) bool { return p.start >= s.end })
+	if first < 0 || last < 0 {
+		return nil
+	}
+	return probes[first : last+1]
+}
+
+func allOK(probes []probe) bool {
+	return len(probes) > 0 && !slices.ContainsFunc(probes, func(p probe) bool { return !p.ok })
+}
+
+// summary returns a line for each distinct violation.
+func (v verdict) summary() (lines []string) {
+	var order []string
+	times := map[string][]time.Duration{}
+	for _, each := range v.violations {
+		text := each.guarantee + ": " + each.text
+		if times[text] == nil {
+			order = append(order, text)
+		}
+		times[text] = append(times[text], each.at-v.began)
+	}
+	for _, text := range order {
+		at := times[text]
+		lines = append(lines, fmt.Sprintf("%s (%d times, %.1fs to %.1fs)", text, len(at), slices.Min(at).Seconds(), slices.Max(at).Seconds()))
+	}
+	return lines
+}

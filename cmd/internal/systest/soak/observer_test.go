@@ -1,0 +1,137 @@
+//go:build linux
+
+package soak
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	requestInterval = 250 * time.Millisecond // per caller and service
+	probeInterval   = 250 * time.Millisecond
+	probeTimeout    = time.Second // a slower instance counts as hung
+	starvedAfter    = 500 * time.Millisecond
+)
+
+// targets returns the services that a caller calls.
+func targets(caller string) []string {
+	if caller == "gateway" {
+		return []string{"egress"}
+	}
+	return services
+}
+
+// clients holds an *http.Client for each address.
+var clients sync.Map
+
+// fetch sends a GET for a service to an address, which is a forward proxy for egress.
+func fetch(address, service, path string, timeout time.Duration) (status int, body string, err error) {
+	transport := &http.Transport{IdleConnTimeout: 5 * time.Second}
+	target := "http://" + address + path
+	if service == "egress" || service == "new" {
+		transport.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: address})
+		target = "http://" + service + ".test" + path
+	}
+	client, _ := clients.LoadOrStore([2]string{address, service}, &http.Client{Transport: transport})
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return get(ctx, client.(*http.Client), target, service+".test")
+}
+
+func timedOut(err error) bool {
+	var network net.Error
+	return errors.As(err, &network) && network.Timeout()
+}
+
+// send sends one request through a caller and records the result.
+func (d *deployment) send(caller, service string) {
+	r := request{caller: caller, service: service}
+	r.start = d.history.now()
+	var err error
+	r.status, r.body, err = fetch(d.addresses[caller], service, "/", 4*upstreamTimeout)
+	if err != nil {
+		r.body = err.Error()
+	}
+	r.refused, r.timedOut = errors.Is(err, syscall.ECONNREFUSED), timedOut(err) || r.status == http.StatusGatewayTimeout
+	d.history.record(r)
+}
+
+// traffic sends requests at a fixed rate, however long they take.
+func (d *deployment) traffic() (tasks []func(context.Context)) {
+	for _, caller := range callers {
+		for _, service := range targets(caller) {
+			tasks = append(tasks, func(ctx context.Context) {
+				var all sync.WaitGroup
+				defer all.Wait()
+				for sleep(ctx, requestInterval) {
+					all.Go(func() { d.send(caller, service) })
+				}
+			})
+		}
+	}
+	return tasks
+}
+
+// probes watch the instances, the rollouts and the observer's own scheduling.
+func (d *deployment) probes() []func(context.Context) {
+	tasks := []func(context.Context){d.watchRollouts, d.watchScheduler}
+	for _, i := range d.history.instances {
+		tasks = append(tasks, func(ctx context.Context) {
+			for last := false; !last; {
+				last = !sleep(ctx, probeInterval) // one probe follows the last request
+				start := d.history.now()
+				_, body, err := fetch(d.addresses[i.name], i.service, "/", probeTimeout)
+				d.history.probed(i.name, probe{span: span{start: start}, ok: body == i.name, hung: timedOut(err)})
+			}
+		})
+	}
+	return tasks
+}
+
+// watchScheduler records when the machine was too busy for timeouts to mean anything.
+func (d *deployment) watchScheduler(ctx context.Context) {
+	for before := d.history.now(); sleep(ctx, 100*time.Millisecond); {
+		now := d.history.now()
+		if now-before > starvedAfter {
+			d.history.starved(span{before, now})
+		}
+		before = now
+	}
+}
+
+// watchRollouts polls one host at a time, so that it sees states in their true order.
+func (d *deployment) watchRollouts(ctx context.Context) {
+	for host := 0; sleep(ctx, 500*time.Millisecond); {
+		for _, service := range services {
+			start := d.history.now()
+			if status, err := d.status(d.Hosts[host], service); err == nil {
+				d.history.sawRollout(service, status.GetRollout(), start)
+			} else {
+				host = (host + 1) % len(d.Hosts)
+			}
+		}
+	}
+}
+
+func (d *deployment) status(h *systest.Host, service string) (*donav1.StatusReply, error) {
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	defer cancel()
+	return donav1.NewControlPlaneClient(h.Conn).GetStatus(ctx, &donav1.GetStatusRequest{Service: service})
+}
+
+func (d *deployment) storeState(h *systest.Host) (string, error) {
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	defer cancel()
+	status, err := donav1.NewHostAdminClient(h.Conn).GetHost(ctx, &donav1.GetHostRequest{})
+	return status.GetStoreState(), err
+}

@@ -1,0 +1,156 @@
+//go:build linux
+
+package soak
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// configure applies the deployment's configuration, with additional weights by service.
+func (d *deployment) configure(weights map[string]string) error {
+	commands := []string{"pool config publish pool.yaml"}
+	for _, service := range services {
+		commands = append(commands,
+			"policy set "+service+` --region eu --rule-id eu-only --probe http --probe-config {"path":"/remote"}`,
+			"rollout weights "+service+" v1=100 "+weights[service],
+			"ingress set "+service+" "+service+".test")
+	}
+	for _, command := range commands {
+		if _, err := d.Dona(command); err != nil {
+			return fmt.Errorf("%s: %w", command, err)
+		}
+	}
+	return nil
+}
+
+// writeFlags makes durable writes and records those that are acknowledged.
+func (d *deployment) writeFlags(ctx context.Context) {
+	for n := 0; !d.recovered.Load() && sleep(ctx, 2*time.Second); n++ {
+		name, start := fmt.Sprint("flag-", n), d.history.now()
+		if _, err := d.Dona("--timeout 3s flag set shop " + name + " --type bool"); err == nil {
+			d.history.acknowledged(name, start)
+		}
+	}
+}
+
+func (d *deployment) startRollout(service, canary, options string) bool {
+	d.operating.Lock()
+	defer d.operating.Unlock()
+	_, err := d.Dona(fmt.Sprintf("--timeout 3s rollout start %s --stable v1 --canary %s --gate %s %s", service, canary, d.scenario.gate, options),
+		"--steps", "50,100", "--step", "2s", "--min-requests", "5", "--max-error", "30")
+	return err == nil
+}
+
+func active(r *donav1.RolloutStatus) bool {
+	return slices.Contains([]donav1.RolloutStatus_State{
+		donav1.RolloutStatus_STATE_PENDING, donav1.RolloutStatus_STATE_PROGRESSING, donav1.RolloutStatus_STATE_HOLDING,
+	}, r.GetState())
+}
+
+// driveBadRollout starts the rollout, again if the store loses it, until it is rolled back.
+func (d *deployment) driveBadRollout(ctx context.Context) {
+	for wait := d.scenario.badStart; sleep(ctx, wait) && !d.history.badRolledBack(); wait = time.Second {
+		if !active(d.history.rollout("shop")) {
+			d.startRollout("shop", "bad", "")
+		}
+	}
+}
+
+// driveGoodRollout starts the rollout until it is promoted. A fault may roll it back,
+// which is safe, but an attempt that starts after the recovery must succeed.
+func (d *deployment) driveGoodRollout(ctx context.Context) {
+	var previous string // the last rollout before such an attempt
+	for wait := d.scenario.goodStart; sleep(ctx, wait); wait = time.Second {
+		r := d.history.rollout("web")
+		switch {
+		case active(r) || r.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
+		case r.GetCanaryVariant() != "good":
+			d.startRollout("web", "good", "")
+		case previous != "" && previous != r.GetId() && !d.history.starvedRecently():
+			d.history.violate(recovery, "the good rollout failed without a fault: "+r.GetReason())
+			return
+		case d.recovered.Load() && d.startRollout("web", "good", "--retry"):
+			previous = r.GetId()
+		}
+	}
+}
+
+// recoverStore follows the operations guide after Redis has lost data: adopt the
+// store, restore the configuration and release it. Other faults may still be active.
+func (d *deployment) recoverStore() {
+	d.operating.Lock()
+	defer d.operating.Unlock()
+	var restored, offline bool
+	var alone time.Duration // since when this is the only fault
+	for ; ; time.Sleep(500 * time.Millisecond) {
+		ready, foreign, err := d.adoptIfForeign()
+		restored = restored && foreign == 0
+		if !restored && ready > 0 && foreign == 0 {
+			err = d.restoreConfiguration()
+			restored = err == nil
+		}
+		switch {
+		case restored && ready == len(d.Hosts):
+			return
+		case d.unhealed.Load() > 1 || alone == 0:
+			alone = d.history.now()
+		case d.history.elapsed(alone) > systest.Patience:
+			d.history.violate(recovery, fmt.Sprint("the operator could not recover the store: ", err))
+			return
+		case ready+foreign == 0 && !offline && d.history.elapsed(alone) > 5*time.Second:
+			d.adoptOffline()
+			restored, offline = false, true
+		}
+	}
+}
+
+func (d *deployment) adoptIfForeign() (ready, foreign int, problem error) {
+	for _, h := range d.Hosts {
+		switch state, err := d.storeState(h); {
+		case state == "ready":
+			ready++
+		case strings.HasPrefix(state, "foreign"):
+			_, problem = d.Run(d.Program("dona"), "--host", h.GRPC, "--identity", d.Admin, "store", "adopt", "--reason", "soak")
+			d.history.event("operator: adoption on %s (%s); error: %v", h.Name, state, problem)
+			return ready, 1, problem
+		default:
+			problem = errors.Join(fmt.Errorf("the store of %s is %q", h.Name, state), err)
+		}
+	}
+	return ready, 0, problem
+}
+
+// adoptOffline is for hosts that have no certificate to accept the operator with.
+func (d *deployment) adoptOffline() {
+	h := d.Hosts[0]
+	h.Stop(systest.Patience)
+	_, err := d.Run(d.Program("dona-host"), "adopt", "--config", h.Config, "--reason", "soak")
+	d.history.event("operator: offline adoption; error: %v", err)
+	if err := d.restart(h.Process); err != nil {
+		d.t.Errorf("the harness could not restart %s: %v", h.Name, err)
+	}
+}
+
+func (d *deployment) restoreConfiguration() error {
+	for _, service := range services {
+		_, _ = d.Dona("rollout abort " + service) // a restored rollout resumes; if this fails, so does setting weights
+	}
+	if err := d.configure(map[string]string{"shop": "bad=0", "web": "old=0"}); err != nil {
+		return err
+	}
+	if help, _ := d.Dona("store --help"); strings.Contains(string(help), "release") { // older releases hold nothing back
+		if _, err := d.Dona("store release --reason soak"); err != nil {
+			return err
+		}
+	}
+	d.history.event("operator: configuration restored")
+	return nil
+}

@@ -1,0 +1,111 @@
+//go:build linux
+
+package soak
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const second = time.Second
+
+// healthyHistory is a minute in which every instance serves, and the proxy gets a
+// response from shop-1 four times a second.
+func healthyHistory() *history {
+	h := newHistory(scenario{replicas: 2})
+	for at := time.Duration(0); at < time.Minute; at += probeInterval {
+		for _, i := range h.instances {
+			h.probes[i.name] = append(h.probes[i.name], probe{span: span{at, at + time.Millisecond}, ok: true})
+		}
+		h.requests = append(h.requests, request{span: span{at + 2*time.Millisecond, at + 3*time.Millisecond}, caller: "proxy", service: "shop", status: 200, body: "shop-1"})
+	}
+	return h
+}
+
+// respond replaces the responses between two times.
+func (h *history) respond(from, to time.Duration, status int, body string) {
+	for i, r := range h.requests {
+		if r.overlaps(span{from, to}) {
+			h.requests[i].status, h.requests[i].body, h.requests[i].timedOut = status, body, status == 504
+		}
+	}
+}
+
+// hang makes instances fail their probes between two times.
+func (h *history) hang(from, to time.Duration, names ...string) {
+	for _, name := range names {
+		for i, p := range h.probes[name] {
+			if p.overlaps(span{from, to}) {
+				h.probes[name][i].ok, h.probes[name][i].hung = false, true
+			}
+		}
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(h *history)
+		want   string // part of the only violation
+	}{
+		"healthy":          {func(*history) {}, ""},
+		"forbidden region": {func(h *history) { h.respond(10*second, 11*second, 200, "shop-us") }, "Safety: proxy reached shop-us"},
+		"rolled back":      {func(h *history) { h.respond(10*second, 11*second, 200, "web-old") }, "Safety: proxy reached web-old"},
+		"wrong service":    {func(h *history) { h.respond(10*second, 11*second, 200, "web-1") }, "Availability"},
+		"no endpoint":      {func(h *history) { h.respond(10*second, 11*second, 503, "") }, "Availability: proxy returned 503"},
+		"only a forbidden instance serves": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-1", "shop-2")
+			h.respond(10*second, 11*second, 503, "")
+		}, ""},
+		"timeout on a hung instance": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-2")
+			h.respond(10*second, 11*second, 504, "")
+		}, ""},
+		"no endpoint beside a hung instance": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-2")
+			h.respond(10*second, 11*second, 503, "")
+		}, "Availability"},
+		"recovered instance not yet used": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-1")
+			h.respond(10*second, 15*second, 503, "")
+		}, ""},
+		"recovered instance used and then lost": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-1")
+			h.respond(13*second, 15*second, 503, "")
+		}, "Availability"},
+		"timeout while starved": {func(h *history) {
+			h.starved(span{10 * second, 11 * second})
+			h.respond(10*second, 11*second, 504, "")
+		}, ""},
+		"no endpoint while starved": {func(h *history) {
+			h.starved(span{10 * second, 11 * second})
+			h.respond(10*second, 11*second, 503, "")
+		}, "Availability"},
+		"canary detected in time": {func(h *history) { h.respond(10*second, 20*second, 500, "shop-bad") }, ""},
+		"canary never detected":   {func(h *history) { h.respond(10*second, 40*second, 500, "shop-bad") }, "failing canary"},
+		"rollback undone":         {func(h *history) { h.undone = []span{{30 * second, 35 * second}} }, "Safety: an acknowledged rollback"},
+		"rollback undone without stable": {func(h *history) {
+			h.hang(31*second, 34*second, "shop-1", "shop-2")
+			h.undone = []span{{30 * second, 35 * second}}
+		}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := healthyHistory()
+			c.change(h)
+			got := h.judge().summary()
+			if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {
+				t.Errorf("got violations %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestOnlyDiscardedWritesMayBeLost(t *testing.T) {
+	h := newHistory(scenario{})
+	h.writes = map[string]span{"before": {1, 2}, "during the copy": {2, 4}, "discarded": {5, 6}, "after": {8, 9}}
+	h.lost = span{3, 7}
+	if got := slices.Sorted(slices.Values(h.durableWrites())); !slices.Equal(got, []string{"after", "before"}) {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,139 @@
+// Package systest is the harness for tests that run Dodona's real programs. It
+// builds them, starts Redis and hosts with mTLS on loopback, and injects process
+// and network faults without privileges. Only tests import it.
+package systest
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/host/spawn"
+)
+
+// Patience limits waits that only a broken program exhausts. It is three times
+// the longest reconnect backoff.
+const Patience = 90 * time.Second
+
+// Programs returns the directory of the programs under test: $SYSTEST_BIN, or a
+// new build of the working tree.
+func Programs(t testing.TB) string {
+	t.Helper()
+	if dir := os.Getenv("SYSTEST_BIN"); dir != "" {
+		if !filepath.IsAbs(dir) {
+			t.Fatalf("SYSTEST_BIN must be an absolute path, got %q", dir)
+		}
+		return dir
+	}
+	dir := t.TempDir()
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", dir+"/", "github.com/dodona-project/dodona/cmd/...")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return dir
+}
+
+// Tool returns the path of a program on PATH, or skips the test.
+func Tool(t testing.TB, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		t.Skip("missing tool: " + name)
+	}
+	return path
+}
+
+// System is a temporary directory and the processes that run in it. Methods that
+// return no error fail the test, so call those from the test's goroutine.
+type System struct {
+	t        testing.TB
+	dir      string
+	programs string
+	env      []string
+	spawner  *spawn.Spawner
+}
+
+// New creates a system that runs the programs in the given directory. If the test
+// fails, the system's directory is kept with the logs.
+func New(t testing.TB, programs string) *System {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "systest") // t.TempDir is too long for Unix sockets
+	Must(t, err)
+	s := &System{t: t, dir: dir, programs: programs, env: spawn.Environ(os.Environ(), dir)}
+	s.spawner = spawn.New(s.env)
+	t.Cleanup(func() {
+		s.spawner.Close()
+		if t.Failed() {
+			t.Logf("logs and data are in %s", dir)
+		} else if err := os.RemoveAll(dir); err != nil {
+			t.Log(err)
+		}
+	})
+	Must(t, os.Mkdir(s.Path("logs"), 0o700))
+	return s
+}
+
+// Path returns a path inside the system's directory.
+func (s *System) Path(elem ...string) string {
+	return filepath.Join(s.dir, filepath.Join(elem...))
+}
+
+// Program returns the path of a program under test.
+func (s *System) Program(name string) string { return filepath.Join(s.programs, name) }
+
+// Write creates a private file in the system's directory and returns its path.
+func (s *System) Write(name, content string) string {
+	s.t.Helper()
+	Must(s.t, os.WriteFile(s.Path(name), []byte(content), 0o600))
+	return s.Path(name)
+}
+
+// Address returns a loopback address that stays free while its listener restarts.
+func (s *System) Address() string {
+	s.t.Helper()
+	address, err := loopback.Free()
+	Must(s.t, err)
+	return address
+}
+
+// Run runs a command to completion and returns its standard output.
+func (s *System) Run(program string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(s.t.Context(), program, args...)
+	cmd.Dir, cmd.Env, cmd.Stderr = s.dir, s.env, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return out, fmt.Errorf("%s: %w: %s", filepath.Base(program), err, strings.TrimSpace(string(out)+stderr.String()))
+	}
+	return out, nil
+}
+
+// Must fails the test if err is not nil.
+func Must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Eventually polls until check returns nil, and fails the test after Patience.
+func Eventually(t testing.TB, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(Patience)
+	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 250*time.Millisecond) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("after %s: %v", Patience, err)
+		}
+		time.Sleep(wait)
+	}
+}
