@@ -33,13 +33,15 @@ const (
 
 const probeSettings = "plugins: {probe: {http: {env: {PROBE_ALLOW: loopback}}, proxy: {env: {PROBE_ALLOW: loopback}}}}\n"
 
-var hostSettings = probeSettings + fmt.Sprintf(`identity.ttl: %s
+func hostSettings(ttl time.Duration) string {
+	return probeSettings + fmt.Sprintf(`identity.ttl: %s
 identity.minTTL: 1s
 session.heartbeat: %s
 session.restart_grace: 5s
 checks.interval: 2s
 checks.timeout: 1s
-`, certificateTTL, heartbeat)
+`, ttl, heartbeat)
+}
 
 // instance is an application under dona register, or an upstream proxy.
 type instance struct{ name, service, variant, region string }
@@ -85,7 +87,7 @@ type deployment struct {
 
 func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d := &deployment{
-		Cluster: systest.New(t, programs).StartCluster(hostSettings, hostNames...),
+		Cluster: systest.New(t, programs).StartCluster(hostSettings(s.ttl), hostNames...),
 		t:       t, scenario: s, history: newHistory(s),
 		processes: map[string]*systest.Process{}, links: map[string][]*systest.Relay{}, addresses: map[string]string{},
 	}

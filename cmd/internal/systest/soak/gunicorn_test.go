@@ -29,7 +29,7 @@ func TestGunicornSurvivesAHostOutageLongerThanItsCertificate(t *testing.T) {
 		t.Skip("long test")
 	}
 	gunicorn := systest.Tool(t, "gunicorn")
-	c := systest.New(t, systest.Programs(t)).StartCluster(hostSettings, hostNames...)
+	c := systest.New(t, systest.Programs(t)).StartCluster(hostSettings(certificateTTL), hostNames...)
 	c.Write("shop.py", wsgiApp)
 	env := c.Link().Env()
 	c.MustDona("policy set shop --hold-new-variants")

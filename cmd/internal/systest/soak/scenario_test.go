@@ -14,9 +14,10 @@ import (
 // scenario is everything that a seed determines. Timing within a run still varies.
 type scenario struct {
 	seed      uint64
-	replicas  int    // permitted stable instances of shop
-	exclusive bool   // the gateway owns its proxies, and so fails closed
-	gate      string // of both rollouts
+	replicas  int           // permitted stable instances of shop
+	exclusive bool          // the gateway owns its proxies, and so fails closed
+	gate      string        // of both rollouts
+	ttl       time.Duration // of certificates; their expiry also forces clients to reconnect
 	badStart  time.Duration
 	goodStart time.Duration
 	faults    []fault
@@ -47,8 +48,8 @@ func (s scenario) String() string {
 	for _, f := range s.faults {
 		faults = append(faults, fmt.Sprintf("%s at %s for %s", f, f.start, f.duration))
 	}
-	return fmt.Sprintf("seed %d: %s [replicas %d, exclusive %t, %s, bad at %s, good at %s]",
-		s.seed, strings.Join(faults, "; "), s.replicas, s.exclusive, s.gate, s.badStart, s.goodStart)
+	return fmt.Sprintf("seed %d: %s [certificates %s, replicas %d, exclusive %t, %s, bad at %s, good at %s]",
+		s.seed, strings.Join(faults, "; "), s.ttl, s.replicas, s.exclusive, s.gate, s.badStart, s.goodStart)
 }
 
 type generator struct {
@@ -78,6 +79,7 @@ func newScenario(seed uint64) scenario {
 		start += g.between(0, min(f.duration-100*time.Millisecond, 6*time.Second))
 	}
 	s.badStart, s.goodStart = g.between(0, start+time.Second), g.between(0, start+time.Second)
+	s.ttl = pick(g, certificateTTL, certificateTTL, time.Hour)
 	return s
 }
 
