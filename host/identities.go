@@ -17,37 +17,57 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
+	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
 
 // openIssuer makes the issuer, when this host
 // issues identities. With replacedBy another authority takes the present one's place, on
 // behalf of that actor.
 func (h *Host) openIssuer(ctx context.Context, replacedBy string) error {
-	c := h.config
-	if !c.Identities || h.issuer != nil {
+	if !h.config.Identities || h.issuer != nil {
 		return nil
 	}
-	o := identity.Options{
-		Store: audit.Guard(h.store), Audit: h.ledger, TrustDomain: c.TrustDomain, HostID: h.id, DataDir: c.DataDir,
-		TTL: c.SVIDTTL, MinTTL: c.SVIDMinTTL, ReplacedBy: replacedBy, HostKeys: c.HostKeys, Dev: c.Dev, Logger: h.log.Named("identity"), Registerer: h.metrics,
-	}
-	o.OperatorTTL, o.HostSANs, o.Revocations, o.External = c.OperatorTTL, c.SANs, h.revocations, h.identity
-	var err error
-	if o.Given, o.Next, err = configuredCAs(c); err != nil {
+	o, err := h.issuerOptions()
+	if err != nil {
 		return err
 	}
-	if h.accounts != nil {
-		o.ReviewToken = h.accounts.Review
-	}
-	if h.shared() {
-		o.Lacks = h.lacks
-	}
+	o.ReplacedBy = replacedBy
 	issuer, err := identity.Open(ctx, o)
 	if err != nil {
 		return fmt.Errorf("identities: %w", err)
 	}
 	h.issuer = issuer
 	return nil
+}
+
+func (h *Host) issuerOptions() (o identity.Options, err error) {
+	c := h.config
+	o = identity.Options{
+		Store: audit.Guard(h.store), Audit: h.ledger, TrustDomain: c.TrustDomain, HostID: h.id, DataDir: c.DataDir,
+		TTL: c.SVIDTTL, MinTTL: c.SVIDMinTTL, HostKeys: c.HostKeys, Dev: c.Dev, Logger: h.log.Named("identity"), Registerer: h.metrics,
+		OperatorTTL: c.OperatorTTL, HostSANs: c.SANs, Revocations: h.revocations, RenewGrace: c.RenewGrace, MappedToOperator: h.mappedToOperator,
+	}
+	if h.own == nil {
+		o.External = h.identity
+	}
+	if h.accounts != nil {
+		o.ReviewToken = h.accounts.Review
+	}
+	if h.shared() {
+		o.Lacks, o.Replicated = h.lacks, c.RedisReplicas > 0
+	}
+	o.Given, o.Next, err = configuredCAs(c)
+	return o, err
+}
+
+// mappedToOperator reports whether identity.roles_file makes id an admin, deployer or viewer.
+func (h *Host) mappedToOperator(id identity.ID) bool {
+	peer, err := spiffeid.FromString(id.String())
+	if err != nil {
+		return true
+	}
+	grant, err := h.roles.Lookup(peer)
+	return err != nil || grant != nil && grant.ID.Kind == ""
 }
 
 // configuredCAs loads identity.ca_cert and identity.next_ca_cert. Each is nil if unset.
@@ -88,6 +108,7 @@ func (h *Host) openWorkloadAPI() error {
 		return wrong("identity.workload_api", "returned %s, but a host requires spiffe://%s/host/<id>; register that ID for the host", source.ID(), h.domain)
 	}
 	h.identity, h.closeIdentity = source, source.Close
+	h.metrics.MustRegister(svidmetric.Expiry(source))
 	h.log.Named("identity").Info("host identity received from the Workload API", "spiffe_id", source.ID().String())
 	return nil
 }
@@ -104,6 +125,9 @@ func (h *Host) listenBootstrap() (err error) {
 	}
 	if h.bootstrapListener, err = net.Listen("tcp", h.config.BootstrapListen); err != nil {
 		return fmt.Errorf("bootstrap.listen: %w; choose another address with --bootstrap-listen", err)
+	}
+	if h.own != nil && h.issuer.AdvertiseBootstrap(h.bootstrapListener.Addr().(*net.TCPAddr).Port) { // the system chose it
+		return h.own.renew(context.Background())
 	}
 	return nil
 }

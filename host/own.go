@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,32 +24,43 @@ import (
 const (
 	ownRetry    = time.Second // after a renewal that failed, doubled each time
 	ownMaxRetry = time.Minute
+
+	maxUnrecorded = 10_000
 )
 
 // own is the identity that a host issues to itself: host/<id>, renewed at half of its
 // life. Its key is in memory only. The bundle is the issuer's, always the newest.
 type own struct {
-	issuer     *identity.Issuer
 	domain     spiffeid.TrustDomain
 	durability store.Durability // of the audit entries
+	timeout    time.Duration    // for the store, before signing without it
 	log        hclog.Logger
+	issuer     atomic.Pointer[identity.Issuer]
+	hasStore   atomic.Bool // false while the issuer is from identity.OpenOffline
 	svid       atomic.Pointer[x509svid.SVID]
+
+	mu         sync.Mutex          // held during a renewal
+	unrecorded []*x509.Certificate // signed without the store and not audited yet
 }
 
-func newOwn(ctx context.Context, issuer *identity.Issuer, d store.Durability, log hclog.Logger) (*own, error) {
-	domain, err := spiffeid.TrustDomainFromString(issuer.TrustDomain())
-	if err != nil {
-		return nil, err
+// issue signs and audits the next SVID, then audits those that were signed offline.
+func (o *own) issue(ctx context.Context, csr []byte) (*identity.SVID, error) {
+	if !o.hasStore.Load() {
+		return nil, store.ErrUnavailable
 	}
-	o := &own{issuer: issuer, domain: domain, durability: d, log: log}
-	if err := o.renew(ctx); err != nil {
-		return nil, err
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	issuer := o.issuer.Load()
+	issued, err := issuer.Own(ctx, csr, o.durability)
+	for err == nil && len(o.unrecorded) > 0 && issuer.RecordOwn(ctx, o.unrecorded[0], o.durability) == nil {
+		o.unrecorded = o.unrecorded[1:]
 	}
-	log.Info("host identity issued", "spiffe_id", issuer.OwnID().String())
-	return o, nil
+	return issued, err
 }
 
 func (o *own) renew(ctx context.Context) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
@@ -57,7 +69,11 @@ func (o *own) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	issued, err := o.issuer.Own(ctx, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request}), o.durability)
+	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})
+	issued, storeErr := o.issue(ctx, csr)
+	if storeErr != nil {
+		issued, err = o.issuer.Load().OwnOffline(csr)
+	}
 	if err != nil {
 		return err
 	}
@@ -73,6 +89,11 @@ func (o *own) renew(ctx context.Context) error {
 		return err
 	}
 	o.svid.Store(svid)
+	if storeErr != nil {
+		leaf := svid.Certificates[0]
+		o.log.Warn("signed the host certificate without the store; it will be audited later", "serial", leaf.SerialNumber.Text(16), "error", storeErr)
+		o.unrecorded = append(o.unrecorded[max(len(o.unrecorded)+1-maxUnrecorded, 0):], leaf)
+	}
 	return nil
 }
 
@@ -108,5 +129,5 @@ func (o *own) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509bun
 	if domain != o.domain {
 		return nil, fmt.Errorf("this host has a trust bundle only for %s", o.domain)
 	}
-	return x509bundle.FromX509Authorities(domain, o.issuer.Bundle()), nil
+	return x509bundle.FromX509Authorities(domain, o.issuer.Load().Bundle()), nil
 }

@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strconv"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
 
 // secured reports whether callers have to have identities.
@@ -61,6 +64,7 @@ func (h *Host) openIdentity() error {
 		return wrong(key, "contains %s, but a host requires spiffe://%s/host/<id>", files.ID(), h.config.TrustDomain)
 	}
 	h.identity, h.closeIdentity = files, files.Close
+	h.metrics.MustRegister(svidmetric.Expiry(files))
 	log.Info("host identity issued", "spiffe_id", files.ID().String())
 	return nil
 }
@@ -86,16 +90,45 @@ func (h *Host) bounds() api.Bounds {
 	}
 }
 
-// issueIdentity has this host issue its SVID to itself, unless it has one.
+// issueIdentity issues this host's SVID, unless it has one from another source.
 func (h *Host) issueIdentity(ctx context.Context) error {
-	if !h.secured() || h.identity != nil {
+	if !h.secured() || h.identity != nil && (h.own == nil || h.own.issuer.Load() == h.issuer) {
 		return nil
 	}
-	own, err := newOwn(ctx, h.issuer, h.ownDurability(), h.log.Named("identity"))
+	return h.issueIdentityWith(ctx, h.issuer, true)
+}
+
+// issueOfflineIdentity lets admins connect to a host that is waiting for its store.
+func (h *Host) issueOfflineIdentity(ctx context.Context) error {
+	o, err := h.issuerOptions()
 	if err != nil {
+		return err
+	}
+	issuer, err := identity.OpenOffline(o)
+	if err != nil {
+		return err
+	}
+	return h.issueIdentityWith(ctx, issuer, false)
+}
+
+func (h *Host) issueIdentityWith(ctx context.Context, issuer *identity.Issuer, hasStore bool) error {
+	_, port, _ := net.SplitHostPort(h.config.BootstrapListen)
+	number, _ := strconv.Atoi(port) // 0 advertises nothing
+	issuer.AdvertiseBootstrap(number)
+	o := h.own
+	if o == nil {
+		o = &own{domain: h.domain, durability: h.ownDurability(), timeout: min(h.config.SVIDTTL/8, audit.Wait), log: h.log.Named("identity")}
+	}
+	o.issuer.Store(issuer)
+	o.hasStore.Store(hasStore)
+	if err := o.renew(ctx); err != nil {
 		return fmt.Errorf("the host's own identity: %w", err)
 	}
-	h.identity, h.own = own, own
+	o.log.Info("host identity issued", "spiffe_id", issuer.OwnID().String())
+	if h.own == nil {
+		h.identity, h.own = o, o
+		h.metrics.MustRegister(svidmetric.Expiry(o))
+	}
 	return nil
 }
 

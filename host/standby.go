@@ -115,8 +115,20 @@ func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
 	}()
 	failed := make(chan error, 2)
 	end := func() { _ = h.grpcListener.Close(); _ = h.httpListener.Close() }
+	var noIdentity error
 	if h.secured() && h.identity == nil {
-		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; if the store is foreign and no host is serving, stop this one and run dona-host adopt")
+		noIdentity = h.issueOfflineIdentity(ctx)
+		h.http = h.newHTTP(h.allRoutes())
+	}
+	if own := h.own; own != nil {
+		renewing, stop := context.WithCancel(ctx)
+		var renewal sync.WaitGroup
+		renewal.Go(func() { _ = own.run(renewing) })
+		defer renewal.Wait()
+		defer stop()
+	}
+	if noIdentity != nil {
+		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; if the store is foreign and no host is serving, stop this one and run dona-host adopt", "error", noIdentity)
 	} else {
 		server, err := h.openEdge(h.edge())
 		if err != nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
 
-// An mTLS host that starts on a rewound Redis has no certificate to serve with.
+// An mTLS host that starts on a rewound Redis without its cached CA record has no
+// certificate to serve with.
 func TestAdoptWithoutARunningHost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -43,6 +44,9 @@ func TestAdoptWithoutARunningHost(t *testing.T) {
 	expect(exitFailed, "nothing to adopt", binary(t), adopt...)
 	server.Kill()
 	server.Restart()
+	if err := os.Remove(filepath.Join(p.dir, "authorities.cache")); err != nil { // as after an upgrade
+		t.Fatal(err)
+	}
 
 	p.start()
 	until(t, "the log to name the remedy", func() bool { return strings.Contains(p.log.String(), "dona-host adopt") })

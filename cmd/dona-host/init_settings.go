@@ -19,7 +19,7 @@ import (
 // The host flags that init accepts and writes to the configuration.
 var (
 	initValueFlags = []string{"trust-domain", "grpc-listen", "http-listen", "bootstrap-listen", "bootstrap-reach",
-		"store", "redis-cluster", "redis-replicas", "redis-server-name", "redis-sentinel-user", "identity-operator-ttl"}
+		"store", "redis-cluster", "redis-replicas", "redis-server-name", "redis-sentinel-user", "identity-operator-ttl", "identity-renew-grace"}
 	initPathFlags = []string{"redis-password-file", "redis-sentinel-password-file", "redis-ca-file", "redis-cert-file", "redis-key-file",
 		"identity-ca-cert", "identity-ca-key", "attestation-key"}
 )
@@ -32,7 +32,7 @@ type initSettings struct {
 }
 
 func (s *initSettings) register(flags *flag.FlagSet) {
-	s.given = map[string]string{}
+	s.given = map[string]string{"identity-renew-grace": "24h"}
 	for _, name := range initValueFlags {
 		flags.Func(name, "", func(v string) error { s.given[name] = v; return nil })
 	}

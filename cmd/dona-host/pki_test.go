@@ -186,7 +186,7 @@ func TestWorkloadAPI(t *testing.T) {
 
 func TestAgentExitsWithASpentToken(t *testing.T) {
 	s := newPKIShell(t, "--identity-ttl", "5s", "--identity-min-ttl", "1s")
-	s.run("dona-host init h", 0, "")
+	s.run("dona-host init h --identity-renew-grace 0s", 0, "")
 	s.start()
 	s.run("token --service web", 0, "")
 	log, wait := s.background("dona svid agent --token-file token --socket sock --out web --ca-file h/admin/operator/bundle.pem", "valid until")

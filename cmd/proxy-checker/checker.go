@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,7 @@ const adminGrace = time.Second // for the last scrape
 type checker struct {
 	settings *settings.Settings
 	log      *slog.Logger
+	identity startup.Identity
 	plugins  *plugins.Host
 	probes   *probes
 	session  *session.Session
@@ -70,7 +72,10 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 		Credentials: insecure.NewCredentials(), Prober: c.probes, Log: log,
 	}
 	if s.TLS != nil {
-		config.Credentials = credentials.NewTLS(identity.ClientTLS(s.TLS))
+		if c.identity, err = s.TLS.Open(strings.Join(s.Addresses, ","), log); err != nil {
+			return nil, err
+		}
+		config.Credentials = credentials.NewTLS(identity.ClientTLS(c.identity.Source))
 	}
 	c.session = session.New(config)
 	return c, nil
@@ -103,6 +108,8 @@ func files(o plugins.Options) (ids []plugins.ID) {
 
 // run checks until ctx ends, and then drains. An error is one that no retry changes.
 func (c *checker) run(ctx context.Context) error {
+	defer c.identity.Close()
+	c.identity.Register(c.registry)
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer startup.ExportMetrics("proxy-checker", c.settings.CheckerID, c.registry, c.log)()

@@ -41,6 +41,7 @@ const (
 type gateway struct {
 	settings *settings.Settings
 	log      *slog.Logger
+	identity startup.Identity
 	worker   *worker.Worker
 	server   *forward.Server
 	clients  *clients.Set   // nil = nobody is asked
@@ -62,6 +63,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	defer func() {
 		if err != nil {
 			g.closeListeners()
+			g.identity.Close()
 		}
 	}()
 	if len(s.Clients) > 0 {
@@ -102,7 +104,10 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 		OnState: g.stateChanged,
 	}
 	if s.TLS != nil {
-		config.Credentials = credentials.NewTLS(identity.ClientTLS(s.TLS))
+		if g.identity, err = s.TLS.Open(s.ControlPlane, log); err != nil {
+			return nil, err
+		}
+		config.Credentials = credentials.NewTLS(identity.ClientTLS(g.identity.Source))
 	}
 	if g.worker, err = worker.New(config); err != nil {
 		return nil, err
@@ -197,6 +202,7 @@ func (g *gateway) stateChanged(s worker.State) {
 
 // run serves until ctx ends, and then drains. An error is one that no retry changes.
 func (g *gateway) run(ctx context.Context) error {
+	defer g.identity.Close()
 	session, end := context.WithCancel(context.Background())
 	defer end()
 	var work sync.WaitGroup
@@ -208,6 +214,7 @@ func (g *gateway) run(ctx context.Context) error {
 	served := make(chan error, 1)
 	work.Go(func() { served <- g.serve(session) })
 	registry := prometheus.NewRegistry()
+	g.identity.Register(registry)
 	defer startup.ExportMetrics("proxy-gateway", g.settings.WorkerID, registry, g.log)()
 	admin := &http.Server{Handler: g.adminHandler(registry), ReadHeaderTimeout: 10 * time.Second}
 	if g.admin != nil {

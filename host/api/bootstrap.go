@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
 	"runtime/debug"
 	"time"
@@ -60,9 +61,15 @@ type bootstrap struct {
 	limiters *limiters
 }
 
-// IssueSvid issues an SVID for one use of a token.
-func (b *bootstrap) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) (*donav1.IssueSvidResponse, error) {
-	s, err := b.issuer.WithToken(ctx, req.BootstrapToken, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem})
+// IssueSvid redeems a token or, without one, renews the client certificate.
+func (b *bootstrap) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) (_ *donav1.IssueSvidResponse, err error) {
+	var s *identity.SVID
+	request := identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem}
+	if chain := clientChain(ctx); req.BootstrapToken == "" && len(chain) > 0 {
+		s, err = b.issuer.RenewExpired(ctx, chain, request)
+	} else {
+		s, err = b.issuer.WithToken(ctx, req.BootstrapToken, request)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -89,6 +96,16 @@ func (b *bootstrap) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	defer cancel()
 	resp, err = handler(ctx, req)
 	return resp, answer(b.log, info.FullMethod, err)
+}
+
+// clientChain returns the caller's unverified certificates.
+func clientChain(ctx context.Context) []*x509.Certificate {
+	if p, ok := peer.FromContext(ctx); ok {
+		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
+			return info.State.PeerCertificates
+		}
+	}
+	return nil
 }
 
 // address is where a call comes from, without the port.

@@ -19,6 +19,9 @@ import (
 func NewBootstrapTLS(issuer *identity.Issuer, id Identity, allowPlaintext bool, log hclog.Logger) *grpc.Server {
 	config := tlsconfig.TLSServerConfig(id)
 	config.MinVersion = tls.VersionTLS13
+	// The handshake proves possession of the key. The issuer verifies the certificate,
+	// which may have expired.
+	config.ClientAuth, config.SessionTicketsDisabled = tls.RequestClientCert, true
 	creds := credentials.NewTLS(config)
 	if allowPlaintext {
 		creds = optionalTLS{creds}

@@ -29,7 +29,7 @@ func (s *HostAdmin) CreateToken(ctx context.Context, req *donav1.CreateTokenRequ
 		return nil, err
 	}
 	token, err := issuer.CreateToken(ctx, actor(ctx), identity.TokenRequest{
-		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses,
+		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses, ByAPIToken: who(ctx).token,
 	})
 	if err != nil {
 		return nil, err

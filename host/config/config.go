@@ -74,6 +74,7 @@ type Config struct {
 
 	BootstrapTLSOnly bool          // the bootstrap listener rejects plaintext
 	OperatorTTL      time.Duration // of admin SVIDs
+	RenewGrace       time.Duration // how long an expired SVID can be renewed
 	SANs             []string      // DNS names and IP addresses of the host's own certificate
 	WorkloadAPI      bool          // the host's identity comes from SPIFFE_ENDPOINT_SOCKET
 

@@ -53,12 +53,9 @@ type view struct {
 // found settles, at a host's start, which authority the trust domain has. The first
 // host of a store says which; a later one has to have its key.
 func (i *Issuer) found(ctx context.Context) error {
-	mine, err := i.keys.load()
+	mine, err := i.loadKeys()
 	if err != nil {
 		return err
-	}
-	if g := i.o.Given; g != nil {
-		mine[g.KeyID] = g
 	}
 	have, version, err := i.readOrRestore(ctx, i.cachedAuthorities(mine))
 	if err != nil {
@@ -86,6 +83,15 @@ func (i *Issuer) found(ctx context.Context) error {
 	}
 	i.publish(v)
 	return nil
+}
+
+// loadKeys returns the CAs in the data directory and in the configuration.
+func (i *Issuer) loadKeys() (map[string]*CA, error) {
+	keys, err := i.keys.load()
+	if g := i.o.Given; err == nil && g != nil {
+		keys[g.KeyID] = g
+	}
+	return keys, err
 }
 
 // RequireCA fails with store.ErrRefused if st has no CA, so that a host which is meant to
@@ -305,6 +311,9 @@ func (i *Issuer) refresh(ctx context.Context) error {
 func (i *Issuer) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
+	ctx, cancel := context.WithCancel(ctx) // follow also returns when the store closes
+	defer cancel()
+	following.Go(func() { i.watchRenewals(ctx) })
 	following.Go(func() { i.follow(ctx, revocationsKey, "the revocation list", i.refreshRevocations) })
 	i.follow(ctx, authoritiesKey, "the CAs", func(ctx context.Context) error {
 		i.complete()

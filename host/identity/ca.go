@@ -18,16 +18,14 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 const (
 	caLife = 10 * 365 * 24 * time.Hour
 
-	organization = "Dodona" // subject of every SVID
+	backdate = svidinfo.Backdate
 
-	// backdate is how long before its issue an SVID is valid, for clocks that are
-	// behind.
-	backdate = time.Minute
 	// Margin is how long before its issuer an SVID ends at the latest.
 	Margin = time.Minute
 )
@@ -214,6 +212,7 @@ type leafOptions struct {
 	notBefore  time.Time // limits backdating
 	sans       []string  // DNS names and IP addresses
 	commonName string
+	units      []string // organizational units
 }
 
 func (ca *CA) sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.Duration, o leafOptions) (*Leaf, error) {
@@ -231,7 +230,7 @@ func (ca *CA) sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.D
 	}
 	leaf := &x509.Certificate{
 		SerialNumber:          serial,
-		Subject:               pkix.Name{Organization: []string{organization}, CommonName: o.commonName},
+		Subject:               pkix.Name{Organization: []string{svidinfo.Organization}, OrganizationalUnit: o.units, CommonName: o.commonName},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: id.TrustDomain, Path: "/" + id.Path()}},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              end,

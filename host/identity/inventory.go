@@ -27,7 +27,7 @@ func (i *Issuer) ListIdentities(ctx context.Context) (reply *donav1.ListIdentiti
 		if err != nil {
 			return err
 		}
-		err = scanRecords(tx, issuedIndex, issuedPrefix, now.UnixMilli(), maxListed+1, func(member string, record store.Record) error {
+		err = scanRecords(tx, issuedIndex, issuedPrefix, now.UnixMilli(), store.MaxScore, maxListed+1, func(member string, record store.Record) error {
 			if reply.Truncated = len(reply.Identities) == maxListed; reply.Truncated {
 				return nil
 			}
@@ -66,7 +66,7 @@ func (i *Issuer) ListTokens(ctx context.Context) (reply *donav1.ListTokensReply,
 		if err != nil {
 			return err
 		}
-		return scanRecords(tx, tokenIndex, tokenKey(""), 0, 0, func(id string, record store.Record) error {
+		return scanRecords(tx, tokenIndex, tokenKey(""), 0, store.MaxScore, 0, func(id string, record store.Record) error {
 			t := new(statev1.Token)
 			if err := store.Parse(tokenKey(id), record, t); err != nil {
 				return err
@@ -131,10 +131,10 @@ func (i *Issuer) pruneIssued(tx store.Tx) error {
 	return nil
 }
 
-// scanRecords visits the record prefix+member of each index member with a score of at
-// least from.
-func scanRecords(tx store.ReadTx, index, prefix string, from int64, limit int, visit func(member string, record store.Record) error) error {
-	entries, err := tx.Scan(index, uint64(max(from, 0)), store.MaxScore, limit)
+// scanRecords visits the record prefix+member of each index member with a score between
+// from and to.
+func scanRecords(tx store.ReadTx, index, prefix string, from int64, to uint64, limit int, visit func(member string, record store.Record) error) error {
+	entries, err := tx.Scan(index, uint64(max(from, 0)), to, limit)
 	if err != nil || len(entries) == 0 {
 		return err
 	}

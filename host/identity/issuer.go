@@ -30,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
+	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 // Options of an Issuer.
@@ -54,6 +55,13 @@ type Options struct {
 	HostSANs    []string      // DNS names and IP addresses in this host's own SVID
 	Revocations *Revocations  // kept current by the issuer; nil = a private one
 
+	RenewGrace time.Duration // how long after its expiry a certificate can be renewed; 0 = never
+	Replicated bool          // the store's durable writes wait for replicas
+
+	// MappedToOperator reports whether identity.roles_file makes an identity an admin,
+	// deployer or viewer. It may be nil.
+	MappedToOperator func(ID) bool
+
 	// External is this host's identity and trust bundle, unless it issues its own.
 	External interface {
 		x509svid.Source
@@ -73,25 +81,31 @@ type Issuer struct {
 	keys keyDir
 	now  atomic.Pointer[view]
 
-	refreshing sync.Mutex
-	issued     *prometheus.CounterVec
+	refreshing    sync.Mutex
+	issued        *prometheus.CounterVec
+	overdue       atomic.Pointer[[]string] // alarms
+	bootstrapPort atomic.Int64
 }
 
-// Open makes the issuer of a host, and the authority of the trust domain when its store
-// has none. A host that has another authority than its store, or not the key, is
-// refused with store.ErrRefused; with Dev it is told and issues nothing.
-func Open(ctx context.Context, o Options) (*Issuer, error) {
+func newIssuer(o Options) *Issuer {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
 	if o.Revocations == nil {
 		o.Revocations = NewRevocations(o.DataDir, o.Logger)
 	}
-	i := &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain, next: o.Next}}
+	return &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain, next: o.Next}}
+}
+
+// Open makes the issuer of a host, and the authority of the trust domain when its store
+// has none. A host that has another authority than its store, or not the key, is
+// refused with store.ErrRefused; with Dev it is told and issues nothing.
+func Open(ctx context.Context, o Options) (*Issuer, error) {
+	i := newIssuer(o)
 	i.issued = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal, kubernetes.",
+		Name: "dona_svids_issued_total", Help: "SVIDs issued, by method: token, renewal, grace, kubernetes.",
 	}, []string{"via"})
-	for _, via := range []string{"token", "renewal", "kubernetes"} {
+	for _, via := range []string{"token", "renewal", "grace", "kubernetes"} {
 		i.issued.WithLabelValues(via)
 	}
 	if err := i.found(ctx); err != nil {
@@ -117,9 +131,10 @@ func (i *Issuer) Bundle() []*x509.Certificate { return i.now.Load().bundle }
 // soonEnds is how long before an authority's end its operator is told.
 const soonEnds = 30 * 24 * time.Hour
 
-// Alarms are what an operator has to do for identities to be issued here, now and in a
-// month.
-func (i *Issuer) Alarms() []string {
+// Alarms reports problems with the CA, and identities that have stopped renewing.
+func (i *Issuer) Alarms() []string { return append(i.caAlarms(), i.overdueAlarms()...) }
+
+func (i *Issuer) caAlarms() []string {
 	v := i.now.Load()
 	if v.conflict != "" {
 		return []string{fmt.Sprintf("cannot issue identities: the store contains CA %s of another cluster; use this cluster's store, or stop the host that created that CA, erase the store and adopt it", v.conflict)}
@@ -128,7 +143,7 @@ func (i *Issuer) Alarms() []string {
 		return []string{fmt.Sprintf("cannot issue identities: the key of CA %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
 	}
 	if end := v.signer.notAfter(); i.o.Wall().After(end.Add(-soonEnds)) {
-		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; rotate it with dona svid ca", v.activeID, end.UTC().Format(time.RFC3339))}
+		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; rotate it with dona svid ca", v.signer.KeyID, end.UTC().Format(time.RFC3339))}
 	}
 	return nil
 }
@@ -182,6 +197,10 @@ func (i *Issuer) WithToken(ctx context.Context, token string, req Request) (*SVI
 // Renew issues the next SVID to who has one, and to nobody else: the caller's identity
 // was verified by the connection. Refusals: as WithToken.
 func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, error) {
+	return i.renew(ctx, caller, req, "")
+}
+
+func (i *Issuer) renew(ctx context.Context, caller ID, req Request, via string) (*SVID, error) {
 	if serviceaccount.Issued(req.Current) {
 		return nil, refusal.New(refusal.Denied, "this SVID was issued for a service account token and cannot be renewed; present a current token with dona svid agent or dona svid issue")
 	}
@@ -198,7 +217,7 @@ func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, erro
 	if err != nil {
 		return nil, err
 	}
-	return i.issue(ctx, store.Hard, issuance{id: caller, csr: csr, key: key, current: req.Current})
+	return i.issue(ctx, store.Hard, issuance{id: caller, csr: csr, key: key, current: req.Current, via: via})
 }
 
 // Own issues this host's own next SVID, for a request in PEM. d is how its audit entry is
@@ -275,6 +294,7 @@ type issuance struct {
 	current *x509.Certificate // being renewed, if known
 	account *ServiceAccount   // if it presented a service account token
 	own     bool              // this host's own SVID
+	via     string            // for a renewal: "grace", "offline", or empty for an ordinary one
 }
 
 // lifetime never shortens an operator's validity, unless another CA granted it.
@@ -289,36 +309,59 @@ func (i *Issuer) lifetime(req issuance, signer *CA, now time.Time) time.Duration
 	return ttl
 }
 
+var errNoSigner = &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host does not have the CA key; try another host, and see this host's log"}
+
+// sign creates an SVID without recording it.
+func (i *Issuer) sign(v *view, req issuance) (*SVID, *Leaf, error) {
+	if v.signer == nil {
+		return nil, nil, errNoSigner
+	}
+	options := leafOptions{notBefore: earliestNotBefore(i.o.Revocations.lookup(req.id.String()))}
+	if req.own {
+		options.sans = i.o.HostSANs
+		if port := i.bootstrapPort.Load(); port != 0 {
+			options.units = []string{svidinfo.BootstrapUnit(int(port))}
+		}
+	}
+	if req.account != nil {
+		options.commonName = serviceaccount.CommonName
+	}
+	now := i.o.Wall()
+	leaf, err := v.signer.sign(req.id, req.csr.Key, now, i.lifetime(req, v.signer, now), i.o.MinTTL, options)
+	if err != nil {
+		return nil, nil, err
+	}
+	bundle, err := i.bundleFor(v, leaf)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &SVID{ID: req.id, Cert: append(certPEM(leaf.Raw), certsPEM(v.signer.intermediates())...), Key: req.key, Bundle: bundle, Expires: leaf.NotAfter}, leaf, nil
+}
+
 // issue signs an SVID and returns it once its audit entry is written with durability d.
-// It also works on a full store, where expiring identities would lock everyone out.
+// It also works on a full store, and a renewal also while a replica is unavailable,
+// because expiring identities would lock everyone out.
 func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*SVID, error) {
 	ctx = store.WithPriority(ctx, store.Critical)
 	for try := 0; ; try++ {
-		v, now := i.now.Load(), i.o.Wall()
-		if v.signer == nil || v.conflict != "" {
-			return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "ca", Text: "this host does not have the CA key; try another host, and see this host's log"}
+		v, notBefore := i.now.Load(), earliestNotBefore(i.o.Revocations.lookup(req.id.String()))
+		if v.conflict != "" {
+			return nil, errNoSigner
 		}
-		options := leafOptions{notBefore: earliestNotBefore(i.o.Revocations.lookup(req.id.String()))}
-		if req.own {
-			options.sans = i.o.HostSANs
-		}
-		if req.account != nil {
-			options.commonName = serviceaccount.CommonName
-		}
-		leaf, err := v.signer.sign(req.id, req.csr.Key, now, i.lifetime(req, v.signer, now), i.o.MinTTL, options)
+		svid, leaf, err := i.sign(v, req)
 		if err != nil {
 			return nil, err
 		}
-		bundle, err := i.bundleFor(v, leaf)
-		if err != nil {
-			return nil, err
-		}
-		err = i.o.Store.Update(ctx, d, func(tx store.Tx) error {
-			if err := i.confirm(tx, req, v.signer, options.notBefore); err != nil {
+		record := func(tx store.Tx) error {
+			if err := i.confirm(tx, req, v.activeID, notBefore); err != nil {
 				return err
 			}
-			return i.commit(tx, req, v.signer, leaf)
-		})
+			return i.commit(tx, req, v.activeID, leaf)
+		}
+		err = i.o.Store.Update(ctx, d, record)
+		if i.o.Replicated && d == store.Hard && req.token == "" && refusal.Is(err, refusal.Unavailable) {
+			err = i.o.Store.Update(ctx, store.Soft, record)
+		}
 		if errors.Is(err, errOvertaken) && try < 3 {
 			if err := errors.Join(i.refresh(ctx), i.refreshRevocations(ctx)); err != nil {
 				return nil, fmt.Errorf("reload the CAs and revocations: %w", err)
@@ -333,17 +376,17 @@ func (i *Issuer) issue(ctx context.Context, d store.Durability, req issuance) (*
 		} else if req.account != nil {
 			i.issued.WithLabelValues("kubernetes").Inc()
 		} else {
-			i.issued.WithLabelValues("renewal").Inc()
+			i.issued.WithLabelValues(cmp.Or(req.via, "renewal")).Inc()
 		}
-		return &SVID{ID: req.id, Cert: append(certPEM(leaf.Raw), certsPEM(v.signer.intermediates())...), Key: req.key, Bundle: bundle, Expires: leaf.NotAfter}, nil
+		return svid, nil
 	}
 }
 
 // confirm checks the signer and the revocation list in the store, because this host's
 // copies may lag behind another host's change.
-func (i *Issuer) confirm(tx store.Tx, req issuance, signer *CA, notBefore time.Time) error {
+func (i *Issuer) confirm(tx store.Tx, req issuance, activeID string, notBefore time.Time) error {
 	id := req.id.String()
-	if _, err := tx.GetMany(authoritiesKey, lastLeafKey(signer.KeyID), revokedPrefix+digest(id), issuedPrefix+digest(id)); err != nil { // in one round trip
+	if _, err := tx.GetMany(authoritiesKey, lastLeafKey(activeID), revokedPrefix+digest(id), issuedPrefix+digest(id)); err != nil { // in one round trip
 		return err
 	}
 	var have statev1.Authorities
@@ -356,15 +399,15 @@ func (i *Issuer) confirm(tx store.Tx, req issuance, signer *CA, notBefore time.T
 		return err
 	case !req.own && revokesCertificate(r, req.current): // a host has the CA key anyway
 		return refusal.New(refusal.Denied, "the certificate of %s is revoked", id)
-	case in(&have, active).GetKeyId() != signer.KeyID, earliestNotBefore(r).After(notBefore), revocationSupersedes(i.o.Revocations.lookup(id), r):
+	case in(&have, active).GetKeyId() != activeID, earliestNotBefore(r).After(notBefore), revocationSupersedes(i.o.Revocations.lookup(id), r):
 		return errOvertaken
 	}
 	return nil
 }
 
 // commit spends the token, if there is one, and records the SVID.
-func (i *Issuer) commit(tx store.Tx, req issuance, signer *CA, leaf *Leaf) error {
-	id, via, enrolledBy := req.id.String(), "renewal", ""
+func (i *Issuer) commit(tx store.Tx, req issuance, activeID string, leaf *Leaf) error {
+	id, via, enrolledBy := req.id.String(), cmp.Or(req.via, "renewal"), ""
 	if req.token != "" {
 		t, _, err := i.granted(tx, req.token, id) // again: another caller may have spent it
 		if err != nil {
@@ -379,7 +422,7 @@ func (i *Issuer) commit(tx store.Tx, req issuance, signer *CA, leaf *Leaf) error
 	} else if req.current != nil && req.current.Subject.CommonName == recoveryName {
 		via, enrolledBy = recoveryName, "local:recovery"
 	}
-	if err := i.noteLeaf(tx, signer.KeyID, leaf.NotAfter); err != nil {
+	if err := i.noteLeaf(tx, activeID, leaf.NotAfter); err != nil {
 		return err
 	}
 	if err := i.recordIssued(tx, id, enrolledBy, leaf.NotAfter); err != nil {

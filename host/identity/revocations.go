@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 const (
@@ -138,7 +139,7 @@ func (r *Revocations) saveCache(all map[string]*statev1.Revocation) {
 
 func loadRevocations(tx store.ReadTx) (map[string]*statev1.Revocation, error) {
 	all := map[string]*statev1.Revocation{}
-	return all, scanRecords(tx, revokedIndex, revokedPrefix, 0, 0, func(member string, record store.Record) error {
+	return all, scanRecords(tx, revokedIndex, revokedPrefix, 0, store.MaxScore, 0, func(member string, record store.Record) error {
 		all[member] = parseRevocation(record)
 		return nil
 	})
@@ -176,7 +177,7 @@ func revokesCertificate(r *statev1.Revocation, leaf *x509.Certificate) bool {
 	switch {
 	case !r.GetReinstated() || leaf == nil:
 		return inForce(r)
-	case slices.Contains(leaf.Subject.Organization, organization):
+	case svidinfo.IssuedByHost(leaf):
 		return leaf.NotBefore.Before(earliestNotBefore(r))
 	}
 	return leaf.NotBefore.Unix() < r.GetCutoffUnix() // another issuer may not backdate at all

@@ -33,6 +33,9 @@ type TokenRequest struct {
 	Service, Path string        // exactly one: the identity that it grants
 	TTL           time.Duration // 0 = an hour
 	Uses          uint32        // 0 = 1
+
+	// ByAPIToken rejects the identity of an operator or host, which would outlive the API token.
+	ByAPIToken bool
 }
 
 // A Token grants one identity for a while. Its text is told once: the store has a hash
@@ -49,6 +52,9 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 	id, err := i.named(req.Service, req.Path)
 	if err != nil {
 		return nil, err
+	}
+	if req.ByAPIToken && i.isOperator(id) {
+		return nil, refusal.New(refusal.Denied, "an API token cannot create operator or host credentials; use an admin certificate")
 	}
 	ttl, uses := req.TTL, req.Uses
 	if ttl == 0 {

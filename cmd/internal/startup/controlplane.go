@@ -31,6 +31,7 @@ type ControlPlane struct {
 	Key           string // of the identity: gatewayTLS or checkerTLS
 	Kind          string // worker or checker
 	cert, key, ca string
+	tokenFile     string
 	agent         *spiffesocket.Source // instead of the files; open until the process exits
 }
 
@@ -40,7 +41,7 @@ func (c *ControlPlane) Fields(name string) func(strict.Value) {
 		"tls": Shared(strict.Fields{"mode": func(v strict.Value) { c.Plain = v.Enum("mtls", "disabled") == 1 }}),
 	}
 	fields[c.Key] = func(v strict.Value) {
-		v.Fields(strict.Fields{"cert": Path(name, &c.cert), "key": Path(name, &c.key), "ca": Path(name, &c.ca)})
+		v.Fields(strict.Fields{"cert": Path(name, &c.cert), "key": Path(name, &c.key), "ca": Path(name, &c.ca), "tokenFile": Path(name, &c.tokenFile)})
 	}
 	return Shared(fields)
 }
@@ -61,6 +62,12 @@ func (c *ControlPlane) Check() error {
 	}
 	if c.cert == "" || c.key == "" || c.ca == "" {
 		return errors.New(at + ": cert, key and ca are required in the -config file, unless SPIFFE_ENDPOINT_SOCKET is set; for a local control plane without mTLS, set controlPlane.tls.mode to disabled")
+	}
+	if c.renewableDir() != "" {
+		return nil
+	}
+	if c.tokenFile != "" {
+		return errors.New(at + ".tokenFile requires cert, key and ca to be the files of a directory from dona svid issue")
 	}
 	s, err := c.GetX509SVID()
 	if err != nil {

@@ -27,6 +27,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: An alarm from {{ $labels.source }} is active. Run dona store info.
+      - alert: DodonaCertificateExpiring # assumes an identity.ttl of at least 30 minutes
+        expr: dona_identity_expiry_timestamp_seconds - time() < 600
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate of {{ $labels.instance }} has expired or expires within 10 minutes. Check its log for renewal errors.
       - alert: DodonaRolloutRolledBack
         expr: max by (job, service) (dona_rollout_state{state="rolled_back"})
         labels: {severity: warning}

@@ -10,6 +10,7 @@ tests:
       - {series: 'dona_store_space{instance="a"}', values: 0x9 1x19 2x19 0x70}
       - {series: 'dona_alarms{instance="a", source="plugins"}', values: 0x9 1x39 0x70}
       - {series: 'dona_alarms{instance="a", source="rollout"}', values: 0x9 1x39 0x70}
+      - {series: 'dona_identity_expiry_timestamp_seconds{instance="edge"}', values: 1800x49 6600+60x70}
       - {series: 'dona_rollout_state{instance="a", service="web", state="rolled_back"}', values: _x10 1x39 stale}
       - {series: 'dona_rollout_state{instance="b", service="web", state="rolled_back"}', values: _x10 1x39 stale}
       - {series: 'dona_rollout_state{instance="a", service="cart", state="awaiting_approval"}', values: _x10 1x39 stale}
@@ -35,6 +36,7 @@ tests:
           - {labels: '{alertname="DodonaStoreUnavailable", instance="a"}', value: 1}
           - {labels: '{alertname="DodonaStoreLowOnSpace"}', value: 1}
           - {labels: '{alertname="DodonaAlarm", source="plugins"}', value: 1}
+          - {labels: '{alertname="DodonaCertificateExpiring", instance="edge"}', value: 1}
           - {labels: '{alertname="DodonaRolloutRolledBack", service="web"}', value: 1}
           - {labels: '{alertname="DodonaRolloutStuck", service="pay"}', value: 1}
           - {labels: '{alertname="DodonaRolloutAwaitingApproval", service="cart"}', value: 1}

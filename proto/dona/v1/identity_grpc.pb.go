@@ -32,19 +32,21 @@ type IdentityClient interface {
 	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
 	// the bootstrap listener it redeems a token and needs no role; the rate limit there is
 	// 20 calls per second per address (burst 200) and 500 in total (burst 2,000).
+	// Without a token, the bootstrap listener renews the TLS client certificate of a
+	// workload, worker or checker that expired at most `identity.renew_grace` ago.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
 	//     host does not generate keys; a token is sent to the mTLS listener.
 	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
 	//     identity; a renewal names another identity, or its SVID was issued for a service
-	//     account token.
+	//     account token; an expired certificate is revoked or outside the grace period.
 	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
 	//     identities, or the CA expires too soon.
 	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
 	//     the Kubernetes API server could not verify the token.
 	//
-	// Durability: durable.
+	// Durability: durable. A renewal is best-effort while a Redis replica is unavailable.
 	//
 	// Audit: `svid.issue`.
 	IssueSvid(ctx context.Context, in *IssueSvidRequest, opts ...grpc.CallOption) (*IssueSvidResponse, error)
@@ -78,19 +80,21 @@ type IdentityServer interface {
 	// Issues an X.509-SVID. On the mTLS listener it renews the caller's own identity. On
 	// the bootstrap listener it redeems a token and needs no role; the rate limit there is
 	// 20 calls per second per address (burst 200) and 500 in total (burst 2,000).
+	// Without a token, the bootstrap listener renews the TLS client certificate of a
+	// workload, worker or checker that expired at most `identity.renew_grace` ago.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
 	//     host does not generate keys; a token is sent to the mTLS listener.
 	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
 	//     identity; a renewal names another identity, or its SVID was issued for a service
-	//     account token.
+	//     account token; an expired certificate is revoked or outside the grace period.
 	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
 	//     identities, or the CA expires too soon.
 	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
 	//     the Kubernetes API server could not verify the token.
 	//
-	// Durability: durable.
+	// Durability: durable. A renewal is best-effort while a Redis replica is unavailable.
 	//
 	// Audit: `svid.issue`.
 	IssueSvid(context.Context, *IssueSvidRequest) (*IssueSvidResponse, error)

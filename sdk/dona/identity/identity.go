@@ -19,7 +19,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
@@ -28,6 +27,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -38,7 +38,7 @@ type SVID struct {
 	X509   *x509svid.SVID
 	Bundle *x509bundle.Bundle
 
-	got time.Time // when this process had it first
+	got time.Time // when it was issued, approximately
 }
 
 // ID is the SPIFFE ID.
@@ -46,6 +46,24 @@ func (s *SVID) ID() spiffeid.ID { return s.X509.ID }
 
 // Expires is when it ends to be valid.
 func (s *SVID) Expires() time.Time { return s.X509.Certificates[0].NotAfter }
+
+func (s *SVID) expired() bool { return !time.Now().Before(s.Expires()) }
+
+// source returns a Source that always has this SVID.
+func (s *SVID) source() Source {
+	return struct {
+		*x509svid.SVID
+		*x509bundle.Bundle
+	}{s.X509, s.Bundle}
+}
+
+// checkExpiry returns an error that names the expiry, if there was one.
+func checkExpiry(s *x509svid.SVID) error {
+	if end := s.Certificates[0].NotAfter; !time.Now().Before(end) {
+		return fmt.Errorf("the SVID of %s expired at %s", s.ID, end.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
 
 // Source is where connections take an SVID and a bundle from, anew for each of them.
 type Source interface {
@@ -57,7 +75,13 @@ type Source interface {
 // an SVID, and the other one has to be a host of this side's own trust domain.
 func ClientTLS(source Source) *tls.Config {
 	config := tlsconfig.MTLSClientConfig(source, source, func(id spiffeid.ID, _ [][]*x509.Certificate) error {
+		if r, ok := source.(interface{ awaitRecovery() }); ok {
+			r.awaitRecovery()
+		}
 		mine, err := source.GetX509SVID()
+		if err == nil {
+			err = checkExpiry(mine) // the host's alert would not explain it
+		}
 		if err != nil {
 			return err
 		}
@@ -78,24 +102,26 @@ type Request struct {
 	CAFile  string // PEM trust bundle that verifies the host over TLS; empty = plaintext
 }
 
-// Bootstrap gets an SVID for one use of a token, at the bootstrap listener of a host.
-// With Request.CAFile, the token is sent over TLS, and only to a verified host. Without
-// it the connection is plaintext, which is safe only on loopback.
+// Bootstrap gets an SVID for one use of a token, at the first of these bootstrap listeners
+// (host:port, separated by commas) that issues one. With Request.CAFile, the token is sent
+// over TLS, and only to a verified host. Without it the connection is plaintext, which is
+// safe only on loopback.
 func Bootstrap(ctx context.Context, address string, req Request) (*SVID, error) {
-	return redeem(ctx, address, req, nil)
+	return firstSuccess(ctx, attemptsAt(address, func(ctx context.Context, address string) (*SVID, error) {
+		return redeem(ctx, address, req, nil, req.CAFile != "")
+	}))
 }
 
-func redeem(ctx context.Context, address string, req Request, known *x509bundle.Bundle) (*SVID, error) {
-	creds, err := bootstrapCredentials(req.CAFile, known)
-	if err != nil {
-		return nil, err
+func redeem(ctx context.Context, address string, req Request, known *SVID, secure bool) (*SVID, error) {
+	creds := insecure.NewCredentials()
+	if secure {
+		config, err := hostTLS(req.CAFile, known)
+		if err != nil {
+			return nil, err
+		}
+		creds = credentials.NewTLS(config)
 	}
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig())
-	if err != nil {
-		return nil, fmt.Errorf("bootstrap at %s: %w", address, err)
-	}
-	defer func() { _ = conn.Close() }()
-	s, err := issue(ctx, conn, &donav1.IssueSvidRequest{BootstrapToken: req.Token, Service: req.Service, Path: req.Path})
+	s, err := issueAt(ctx, address, creds, &donav1.IssueSvidRequest{BootstrapToken: req.Token, Service: req.Service, Path: req.Path})
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap at %s: %w", address, err)
 	}
@@ -105,45 +131,39 @@ func redeem(ctx context.Context, address string, req Request, known *x509bundle.
 // within bounds one attempt at one host.
 const within = 10 * time.Second
 
-// Renew gets the next SVID of the identity that the source has, at the first of these
-// hosts (host:port, separated by commas) that gives one. The error is the last one's.
-func Renew(ctx context.Context, hosts string, source Source) (s *SVID, err error) {
-	for address := range strings.SplitSeq(hosts, ",") {
-		s, failed := renewAt(ctx, strings.TrimSpace(address), source)
-		if failed == nil {
-			return s, nil
-		}
-		// A host that is down says less about the cause than one that responded.
-		if err == nil || !strings.Contains(failed.Error(), "Error while dialing") {
-			err = failed
-		}
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return nil, err
-}
-
-func renewAt(ctx context.Context, address string, source Source) (*SVID, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
+// Renew gets the next SVID of the identity that the source has, from one of these hosts
+// (host:port, separated by commas). It tries them in order, and does not wait for one that
+// is slow to respond.
+func Renew(ctx context.Context, hosts string, source Source) (*SVID, error) {
 	mine, err := source.GetX509SVID()
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(credentials.NewTLS(ClientTLS(source))), grpc.WithDisableServiceConfig())
-	if err != nil {
-		return nil, fmt.Errorf("renewal at %s: %w", address, err)
-	}
-	defer func() { _ = conn.Close() }()
-	s, err := issue(ctx, conn, &donav1.IssueSvidRequest{})
-	if err == nil && s.ID() != mine.ID {
+	return firstSuccess(ctx, attemptsAt(hosts, func(ctx context.Context, address string) (*SVID, error) {
+		ctx, cancel := context.WithTimeout(ctx, within)
+		defer cancel()
+		return renewAt(ctx, address, ClientTLS(source), mine.ID)
+	}))
+}
+
+func renewAt(ctx context.Context, address string, config *tls.Config, id spiffeid.ID) (*SVID, error) {
+	s, err := issueAt(ctx, address, credentials.NewTLS(config), &donav1.IssueSvidRequest{})
+	if err == nil && s.ID() != id {
 		err = fmt.Errorf("SVID was issued for %s", s.ID())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("renewal at %s: %w", address, err)
 	}
 	return s, nil
+}
+
+func issueAt(ctx context.Context, address string, creds credentials.TransportCredentials, req *donav1.IssueSvidRequest) (*SVID, error) {
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	return issue(ctx, conn, req)
 }
 
 // issue makes a key, has it certified, and checks what came back as any peer will.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,21 +19,27 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
 )
 
 const (
-	lookAgain = time.Minute // at the clock: it may have been set, or the machine asleep
-	leastWait = 200 * time.Millisecond
+	pollInterval = time.Second // for Dir and the clock, which may jump after a suspend
+	leastWait    = 200 * time.Millisecond
+	recoveryWait = time.Second // that a handshake waits for an expired SVID to be renewed
 )
 
 // Config says how an SVID is got and kept fresh.
 type Config struct {
 	Hosts     string // host:port, or several separated by commas: where it is renewed
-	Bootstrap string // host:port of a bootstrap listener: where a token is taken
+	Bootstrap string // bootstrap listeners, in the same form: for tokens and expired SVIDs
 	Service   string // whose identity it is; or Path; neither: what the token grants
 	Path      string
 	CAFile    string // PEM trust bundle for TLS to Bootstrap; empty = plaintext
+
+	// Discover also uses the bootstrap listeners that Hosts advertise, always over TLS. It
+	// is implied if Bootstrap is empty.
+	Discover bool
 
 	// Token returns a token when one is needed: at the first start, and when the SVID
 	// has run out because no host could renew it. nil: there has to be an SVID in Dir.
@@ -40,12 +47,17 @@ type Config struct {
 	Token func(ctx context.Context) (string, error)
 
 	// Dir keeps the SVID in a folder, for the next start and for other programs; empty:
-	// it is kept nowhere.
+	// it is kept nowhere. An SVID that another program saves there is picked up.
 	Dir string
 
+	// AllowExpired makes NewRotating return immediately if the SVID in Dir has expired, and
+	// recover in the background.
+	AllowExpired bool
+
 	// Expired, if set, is called after each attempt that cannot succeed without help: the
-	// SVID has expired, and the token is missing or was rejected. Attempts continue, so a
-	// new token or a new SVID in Dir is picked up. It must not call Close.
+	// SVID has expired, a host has denied its renewal, and the token is missing or was
+	// rejected. Attempts continue, so a new token or a new SVID in Dir is picked up. It
+	// must not call Close.
 	Expired func(error)
 
 	Log *slog.Logger // nil: nowhere
@@ -53,7 +65,8 @@ type Config struct {
 
 // Rotating is an SVID that is kept fresh: it is renewed when half of its life is over,
 // by hosts that know this side by the SVID that it has. When that fails it is tried
-// again, and the SVID goes on to serve until it ends. It is a [Source]. Safe for
+// again, and the SVID goes on to serve until it ends. After that it is renewed within the
+// hosts' identity.renew_grace, or else replaced with a token. It is a [Source]. Safe for
 // concurrent use; Close it when done.
 type Rotating struct {
 	config Config
@@ -63,24 +76,31 @@ type Rotating struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed when there is a new SVID
 
+	// Used only by first and run.
+	files   *svidfile.Source // nil until Dir is readable
+	onDisk  *x509svid.SVID   // as last read from files
+	unsaved bool
+
+	wake   chan struct{} // a host is reachable, so retry now
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
 // NewRotating returns once there is an SVID: the one in Config.Dir, if it is valid, or
-// the first one for a token. It waits for a host until ctx ends; a host's no is
-// returned at once.
+// its renewal, or the first one for a token. It waits for a host until ctx ends; a
+// rejection is returned immediately.
 func NewRotating(ctx context.Context, c Config) (*Rotating, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	r := &Rotating{config: c, changed: make(chan struct{}), done: make(chan struct{})}
+	r := &Rotating{config: c, changed: make(chan struct{}), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	if err := r.first(ctx); err != nil {
+		r.closeDir()
 		return nil, err
 	}
 	life, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
-	go func() { defer close(r.done); r.run(life) }()
+	go func() { defer close(r.done); defer r.closeDir(); r.run(life) }()
 	return r, nil
 }
 
@@ -101,14 +121,31 @@ func (r *Rotating) Current() (*SVID, <-chan struct{}) {
 // why there is no newer one.
 func (r *Rotating) GetX509SVID() (*x509svid.SVID, error) {
 	s := r.now.Load()
-	if !time.Now().Before(s.Expires()) {
-		err := fmt.Errorf("the SVID of %s expired at %s", s.ID(), s.Expires().UTC().Format(time.RFC3339))
+	if err := checkExpiry(s.X509); err != nil {
 		if why := r.failed.Load(); why != nil {
 			err = fmt.Errorf("%w, and could not be renewed: %w", err, *why)
 		}
 		return nil, err
 	}
 	return s.X509, nil
+}
+
+// awaitRecovery is called during a handshake with a host. If the SVID has expired, it
+// triggers a renewal and waits briefly, which spares the connection a round of backoff.
+func (r *Rotating) awaitRecovery() {
+	s, changed := r.Current()
+	if !s.expired() {
+		return
+	}
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+	select {
+	case <-changed:
+	case <-r.done:
+	case <-time.After(recoveryWait):
+	}
 }
 
 // GetX509BundleForTrustDomain implements x509bundle.Source.
@@ -119,18 +156,13 @@ func (r *Rotating) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x5
 // first gets the SVID to begin with.
 func (r *Rotating) first(ctx context.Context) error {
 	if r.config.Dir != "" {
-		s, err := load(r.config.Dir)
-		if err == nil {
-			err = r.meant(s)
-		}
-		if err == nil {
-			r.now.Store(s)
+		switch err := r.loadDir(); {
+		case err == nil && (r.config.AllowExpired || !r.now.Load().expired()):
 			return nil
-		}
-		if r.config.Token == nil {
+		case err == nil:
+		case r.config.Token == nil:
 			return fmt.Errorf("no bootstrap token and no valid SVID on disk: %w", err)
-		}
-		if !errors.Is(err, os.ErrNotExist) {
+		case !errors.Is(err, os.ErrNotExist):
 			r.config.Log.Warn("ignoring the SVID on disk", "error", err)
 		}
 	} else if r.config.Token == nil {
@@ -139,9 +171,12 @@ func (r *Rotating) first(ctx context.Context) error {
 	wait := leastWait
 	var last error // why there is none yet, which a try that was cut short does not know
 	for {
-		err := r.bootstrap(ctx)
+		err := r.rotate(ctx)
 		if err == nil {
 			return nil
+		}
+		if s := r.now.Load(); s != nil {
+			err = errors.Join(checkExpiry(s.X509), err)
 		}
 		if ctx.Err() != nil {
 			return cmp.Or(last, err)
@@ -160,7 +195,11 @@ func (r *Rotating) first(ctx context.Context) error {
 	}
 }
 
+// temporary reports whether a retry may succeed; for joined errors, whether any may.
 func temporary(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only errors.Join at the top
+		return slices.ContainsFunc(joined.Unwrap(), temporary)
+	}
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.ResourceExhausted
 }
@@ -182,46 +221,57 @@ func (r *Rotating) meant(s *SVID) error {
 
 // run renews until ctx ends.
 func (r *Rotating) run(ctx context.Context) {
-	next := renewal(r.now.Load())
+	var scheduled *SVID
+	var next, attempted time.Time
 	var wait time.Duration // after a failure
-	for {
-		timer := time.NewTimer(min(max(time.Until(next), 0), lookAgain))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		case <-timer.C:
+	for ctx.Err() == nil {
+		r.syncDir()
+		s := r.now.Load()
+		if s != scheduled {
+			scheduled, next, wait = s, r.renewal(s), 0
+			if earliest := attempted.Add(leastWait); next.Before(earliest) { // this machine's clock may be ahead
+				next = earliest
+			}
 		}
-		if time.Now().Before(next) {
+		if until := time.Until(next); until > 0 {
+			select {
+			case <-ctx.Done():
+			case <-time.After(min(until, pollInterval)):
+			case <-r.wake:
+				if s.expired() {
+					next = attempted.Add(leastWait)
+				}
+			}
 			continue
 		}
-		before := r.now.Load()
-		expired := !time.Now().Before(before.Expires())
+		expired := s.expired()
 		err := r.rotate(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if err == nil {
-			r.failed.Store(nil)
-			next, wait = renewal(r.now.Load()), 0
+		attempted = time.Now().Round(0)
+		if err == nil || ctx.Err() != nil {
 			continue
 		}
 		r.failed.Store(&err)
-		if expired && !temporary(err) && r.config.Expired != nil {
+		wait = backOff(wait, lifeOf(s))
+		next = attempted.Add(jitter(wait))
+		if !expired {
+			r.config.Log.Warn("SVID renewal failed", "expires", s.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
+			continue
+		}
+		r.config.Log.Error("the SVID has expired and could not be renewed", "expired", s.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
+		if !temporary(err) && r.config.Expired != nil {
 			_, cause := r.GetX509SVID()
 			r.config.Expired(cmp.Or(cause, err))
 		}
-		wait = backOff(wait, lifeOf(before))
-		next = time.Now().Round(0).Add(jitter(wait))
-		r.config.Log.Warn("SVID renewal failed", "expires", before.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
 	}
 }
 
-// renewal is when half of what is left of an SVID is over, give or take a tenth of it,
-// by the wall clock.
-func renewal(s *SVID) time.Time {
-	left := time.Until(s.Expires())
-	return time.Now().Round(0).Add(time.Duration(float64(left) * (0.4 + 0.2*rand.Float64())))
+// renewal is when half of an SVID's lifetime is over, give or take a tenth of it, by the
+// wall clock.
+func (r *Rotating) renewal(s *SVID) time.Time {
+	if serviceaccount.Issued(s.X509.Certificates[0]) && r.config.Token == nil {
+		return s.Expires() // only the agent that wrote it can renew it
+	}
+	return s.Expires().Add(-time.Duration(float64(lifeOf(s)) * (0.4 + 0.2*rand.Float64())))
 }
 
 // lifeOf is how long an SVID lives here.
@@ -239,74 +289,29 @@ func jitter(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * (0.75 + 0.5*rand.Float64()))
 }
 
-// rotate gets the next SVID: from hosts by the one that there is, and for a token when
-// that has ended, or is about to.
-func (r *Rotating) rotate(ctx context.Context) error {
-	s := r.now.Load()
-	if serviceaccount.Issued(s.X509.Certificates[0]) && r.config.Token != nil {
-		return r.bootstrap(ctx)
-	}
-	left := time.Until(s.Expires())
-	var err error
-	if left > 0 {
-		var next *SVID
-		if next, err = Renew(ctx, r.config.Hosts, r); err == nil {
-			r.set(next)
-			return nil
-		}
-		if left > lifeOf(s)/10 && status.Code(err) != codes.Unauthenticated { // else revoked
-			return err
-		}
-	}
-	if r.config.Dir != "" { // an operator may have enrolled it again
-		if saved, err := load(r.config.Dir); err == nil && saved.ID() == s.ID() && saved.Expires().After(s.Expires()) {
-			r.set(saved)
-			return nil
-		}
-	}
-	if r.config.Token == nil {
-		if err == nil {
-			err = errors.New("the SVID has expired; a bootstrap token is required to obtain a new one")
-		}
-		return err
-	}
-	if failed := r.bootstrap(ctx); failed != nil {
-		return errors.Join(err, failed)
-	}
-	return nil
-}
-
-func (r *Rotating) bootstrap(ctx context.Context) error {
-	token, err := r.config.Token(ctx)
-	if err != nil {
-		return fmt.Errorf("token: %w", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	var known *x509bundle.Bundle
-	if previous := r.now.Load(); previous != nil {
-		known = previous.Bundle
-	}
-	s, err := redeem(ctx, r.config.Bootstrap, Request{Token: token, Service: r.config.Service, Path: r.config.Path, CAFile: r.config.CAFile}, known)
-	if err != nil {
-		return err
-	}
-	r.set(s)
-	return nil
-}
-
-// set serves an SVID, and keeps it.
-func (r *Rotating) set(s *SVID) {
+// publish serves an SVID.
+func (r *Rotating) publish(s *SVID) {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.now.Store(s)
+	r.failed.Store(nil)
 	close(r.changed)
 	r.changed = make(chan struct{})
-	r.mu.Unlock()
+}
+
+// rotate gets, serves and saves the next SVID.
+func (r *Rotating) rotate(ctx context.Context) error {
+	s, err := r.config.obtain(ctx, r.now.Load())
+	if err != nil {
+		return err
+	}
+	r.publish(s)
 	r.config.Log.Info("new SVID", "id", s.ID().String(), "expires", s.Expires())
-	if r.config.Dir == "" {
-		return
+	if r.config.Dir != "" {
+		err := Save(r.config.Dir, s)
+		if r.unsaved = err != nil; r.unsaved {
+			r.config.Log.Warn("failed to save the SVID to disk; keeping it in memory and retrying", "dir", r.config.Dir, "error", err)
+		}
 	}
-	if err := Save(r.config.Dir, s); err != nil {
-		r.config.Log.Warn("failed to save the SVID to disk", "dir", r.config.Dir, "error", err)
-	}
+	return nil
 }

@@ -31,6 +31,7 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/shared/pemkey"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 // Names of the files in an identity's directory.
@@ -51,6 +52,9 @@ type Options struct {
 	Every    time.Duration // between two looks at the files; 0 = 1 s
 	Failed   func(error)   // told once of each change of the files that does not hold; nil = nobody is told
 	Replaced func()        // told of each change that was taken; nil = nobody is told
+
+	// AllowExpired lets Open accept an SVID that has expired. A reload never does.
+	AllowExpired bool
 }
 
 // Source is an identity in files, as go-spiffe's tlsconfig takes it. It is safe for
@@ -95,9 +99,11 @@ func open(at places, o Options) (*Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("identity: %w", err)
 	}
-	now, err := f.identity(time.Now())
+	now, err := f.identity(time.Now(), o.AllowExpired)
 	if err != nil {
-		return nil, fmt.Errorf("identity: %w", at.in(err))
+		if now = at.interrupted(o.AllowExpired); now == nil {
+			return nil, fmt.Errorf("identity: %w", at.in(err))
+		}
 	}
 	s.current.Store(now)
 	s.seen = seen
@@ -157,7 +163,7 @@ func (s *Source) look() error {
 	if seen == s.seen {
 		return nil
 	}
-	now, err := f.identity(time.Now())
+	now, err := f.identity(time.Now(), false)
 	if err != nil {
 		return s.at.in(err)
 	}
@@ -184,6 +190,17 @@ func (p places) in(err error) error {
 		return err
 	}
 	return fmt.Errorf("%s: %w", p.dir, err)
+}
+
+// interrupted returns the identity that a writer was saving when it was killed, or nil.
+func (p places) interrupted(allowExpired bool) *identity {
+	p.names[0] = filepath.Join(filepath.Dir(p.names[0]), svidinfo.StagedCertFile)
+	f, _, err := p.read()
+	if err != nil {
+		return nil
+	}
+	staged, _ := f.identity(time.Now(), allowExpired)
+	return staged
 }
 
 // files is what the three files hold.
@@ -213,7 +230,7 @@ func (p places) read() (f files, seen [sha256.Size]byte, err error) {
 }
 
 // identity parses the files and holds them against each other.
-func (f files) identity(now time.Time) (*identity, error) {
+func (f files) identity(now time.Time, allowExpired bool) (*identity, error) {
 	for _, file := range []struct {
 		name string
 		data []byte
@@ -233,7 +250,9 @@ func (f files) identity(now time.Time) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s and %s are not a valid SVID: %w", f.names[0], f.names[1], plain(err))
 	}
-	if end := svid.Certificates[0].NotAfter; now.After(end) {
+	if end := svid.Certificates[0].NotAfter; now.After(end) && allowExpired {
+		now = end
+	} else if now.After(end) {
 		how := "with dona svid issue and a token, or from its issuer"
 		if name, ok := strings.CutPrefix(svid.ID.Path(), "/admin/"); ok {
 			how = "with \"dona-host operator DIR --name " + name + "\" on a host's machine, " + how

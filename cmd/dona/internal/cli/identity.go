@@ -24,14 +24,19 @@ type identitySource interface {
 	Close() error
 }
 
+// identityDir returns the identity directory, if any, and the setting that names it.
+func (a *app) identityDir() (dir, from string) {
+	if a.identity != "" {
+		return a.identity, "--identity"
+	}
+	return a.getenv("DONA_IDENTITY"), "DONA_IDENTITY"
+}
+
 // openIdentity loads the identity from --identity, DONA_IDENTITY or
 // SPIFFE_ENDPOINT_SOCKET, in that order. source is nil if there is none, and dir is
 // empty unless it comes from files.
 func (a *app) openIdentity(o svidfile.Options) (source identitySource, dir string, err error) {
-	dir, from := a.identity, "--identity"
-	if dir == "" {
-		dir, from = a.getenv("DONA_IDENTITY"), "DONA_IDENTITY"
-	}
+	dir, from := a.identityDir()
 	if dir != "" {
 		if source, err = svidfile.Open(dir, o); err != nil {
 			return nil, "", configuration("%s: %v", from, err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
 
 const (
@@ -43,11 +44,12 @@ the requests in flight and exits with code 0.`,
 		},
 	}
 	f.add(cmd.Flags())
+	f.enroll.addRecovery(cmd.Flags())
 	return cmd
 }
 
 func (a *app) runProxy(ctx context.Context, f *proxyFlags) error {
-	w, err := a.dialWorkload(ctx, workloadOptions{caller: cmp.Or(f.caller, proxyCaller), region: f.region, cacheDir: f.cacheDir},
+	w, err := a.dialWorkload(ctx, workloadOptions{caller: cmp.Or(f.caller, proxyCaller), region: f.region, cacheDir: f.cacheDir, enroll: f.enroll},
 		dona.WithStreamGrace(f.streamGrace), dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}))
 	if err != nil {
 		return err
@@ -90,6 +92,9 @@ func (a *app) runProxy(ctx context.Context, f *proxyFlags) error {
 	server, err := proxy.New(w.client, config)
 	if err != nil {
 		return usage("%v", err)
+	}
+	if w.identity != nil {
+		server.Register(svidmetric.Expiry(w.identity))
 	}
 	if a.getenv("GOGC") == "" && a.getenv("GOMEMLIMIT") == "" {
 		proxy.TuneGC(ctx)

@@ -20,6 +20,8 @@ import (
 
 // proxyFlags are the flags of dona proxy. resolve validates them and completes config.
 type proxyFlags struct {
+	enroll tokenFlags
+
 	config proxy.Config
 
 	listen, metricsListen, accessLog   string

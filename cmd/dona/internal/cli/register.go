@@ -22,6 +22,7 @@ import (
 
 func (a *app) registerCommand() *cobra.Command {
 	var c register.Config
+	var enroll tokenFlags
 	cmd := &cobra.Command{
 		Use:   "register SERVICE --variant VARIANT --address HOST:PORT [flags] [-- COMMAND...]",
 		Short: "Keep an application registered while it is healthy, and optionally run it",
@@ -57,10 +58,11 @@ and then stops the command. Each further signal skips the current wait.`,
 				c.Command = exec.Command(args[1], args[2:]...)
 				c.Command.Stdout, c.Command.Stderr = a.out, a.errOut
 			}
-			return a.runRegister(cmd.Context(), c)
+			return a.runRegister(cmd.Context(), c, enroll)
 		},
 	}
 	f := cmd.Flags()
+	enroll.addRecovery(f)
 	f.StringVar(&c.Endpoint.Variant, "variant", "", "variant (version) that the application serves")
 	f.StringVar(&c.Endpoint.Address, "address", "", "HOST:PORT that clients connect to")
 	f.StringVar(&c.Endpoint.ID, "id", "", "endpoint ID, unique within the service (default: derived from the address)")
@@ -139,8 +141,8 @@ func defaultEndpointID(address string) string {
 	return fmt.Sprintf("addr-%.8x", sha256.Sum256([]byte(address))) // IPv6, or a long name
 }
 
-func (a *app) runRegister(ctx context.Context, c register.Config) error {
-	w, err := a.dialWorkload(ctx, workloadOptions{caller: c.Endpoint.Service, region: c.Endpoint.Region})
+func (a *app) runRegister(ctx context.Context, c register.Config, enroll tokenFlags) error {
+	w, err := a.dialWorkload(ctx, workloadOptions{caller: c.Endpoint.Service, region: c.Endpoint.Region, enroll: enroll})
 	if err != nil {
 		return err
 	}

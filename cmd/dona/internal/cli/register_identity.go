@@ -44,6 +44,13 @@ func (a *app) checkRegisterIdentity(ctx context.Context, w *workload, service st
 	return errs[0]
 }
 
+// causedByExpiry reports whether either side's certificate has expired. A renewal fixes that.
+func causedByExpiry(own identity.Source, handshake error) bool {
+	var invalid x509.CertificateInvalidError
+	svid, err := own.GetX509SVID()
+	return err != nil || !time.Now().Before(svid.Certificates[0].NotAfter) || errors.As(handshake, &invalid) && invalid.Reason == x509.Expired
+}
+
 // handshakeMismatch returns an error only if the host's response proves a
 // misconfiguration. An unreachable host is not an error.
 func handshakeMismatch(ctx context.Context, w *workload, host string) (mismatch error) {
@@ -56,7 +63,9 @@ func handshakeMismatch(ctx context.Context, w *workload, host string) (mismatch 
 	config.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error {
 		if w.identity == nil {
 			mismatch = configuration("the host at %s requires mTLS; set --identity or DONA_IDENTITY", host)
-		} else if err := verify(raw, chains); err != nil {
+		} else if err := verify(raw, chains); err != nil && causedByExpiry(w.identity, err) {
+			return err
+		} else if err != nil {
 			mismatch = configuration("identity %s does not trust the host at %s; check that this cluster issued it: %v", w.identity.ID(), host, err)
 		}
 		return mismatch

@@ -20,7 +20,6 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 const defaultBootstrap = "127.0.0.1:7601"
@@ -130,48 +129,6 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 			})
 		},
 	}
-}
-
-// tokenFlags say where a token comes from and where it is taken.
-type tokenFlags struct{ text, file, bootstrap, caFile string }
-
-func (f *tokenFlags) add(cmd *cobra.Command) {
-	fl := cmd.Flags()
-	fl.StringVar(&f.text, "token", "", "bootstrap token (default $DONA_TOKEN); visible to other users in the process list")
-	fl.StringVar(&f.file, "token-file", "", "file containing a bootstrap or Kubernetes service account token; re-read on each use")
-	fl.StringVar(&f.bootstrap, "bootstrap", "", "address of the host's bootstrap listener (default $DONA_BOOTSTRAP, else "+defaultBootstrap+")")
-}
-
-// source returns what gives a token, nil when there is none, and where it is taken.
-func (f *tokenFlags) source(a *app) (token func(context.Context) (string, error), bootstrap string, err error) {
-	bootstrap = cmp.Or(f.bootstrap, a.getenv("DONA_BOOTSTRAP"), defaultBootstrap)
-	if err := limits.Address(bootstrap); err != nil {
-		if f.bootstrap == "" {
-			return nil, "", configuration("DONA_BOOTSTRAP %v", err)
-		}
-		return nil, "", usage("--bootstrap %v", err)
-	}
-	f.caFile = cmp.Or(a.caFile, a.getenv("DONA_CA_FILE"))
-	text := cmp.Or(f.text, a.getenv("DONA_TOKEN"))
-	switch {
-	case f.file != "" && f.text != "":
-		return nil, "", usage("--token and --token-file are mutually exclusive")
-	case f.file != "":
-		return func(context.Context) (string, error) {
-			raw, err := textfile.Read(f.file)
-			if err != nil {
-				return "", configuration("--token-file %v", err)
-			}
-			token := textfile.Trim(string(raw))
-			if token == "" {
-				return "", configuration("--token-file %s is empty", f.file)
-			}
-			return token, nil
-		}, bootstrap, nil
-	case text != "":
-		return func(context.Context) (string, error) { return text, nil }, bootstrap, nil
-	}
-	return nil, bootstrap, nil
 }
 
 func (a *app) svidIssueCommand() *cobra.Command {
@@ -307,8 +264,9 @@ The Unix socket is accessible only to the current user and works with any SPIFFE
 Renewals use the hosts in --host. With --out, the SVID is also saved to a directory
 and reused after a restart. The socket also relays xDS; see "dona xds bootstrap".
 
-If the SVID expires during an outage, the agent enrolls again with its token. If it has no
-token, or the host rejects it, the agent exits with code 1.`,
+If the SVID expires during an outage, the agent renews it within the hosts'
+identity.renew_grace, or else enrolls again with its token. If a host denies both, the
+agent exits with code 1.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := who.check(); err != nil {
@@ -328,8 +286,12 @@ token, or the host rejects it, the agent exits with code 1.`,
 			case token == nil && out == "":
 				return usage("no token specified; set --token, --token-file or DONA_TOKEN (create one with \"dona svid token create\")")
 			}
+			if token == nil && !from.explicit {
+				bootstrap = ""
+			}
 			return a.serveSVID(cmd.Context(), socket, identity.Config{
 				Hosts: hosts, Bootstrap: bootstrap, Service: who.service, Path: who.path, Token: token, Dir: out, CAFile: from.caFile,
+				Discover: !from.explicit, AllowExpired: true,
 				Log: a.serviceLogger(),
 			})
 		},
@@ -358,7 +320,7 @@ func (a *app) serveSVID(ctx context.Context, socket string, config identity.Conf
 	config.Expired = stop
 	svid, err := identity.NewRotating(first, config)
 	if err != nil {
-		return noSVID(config.Bootstrap, err)
+		return noSVID(cmp.Or(config.Bootstrap, config.Hosts), err)
 	}
 	defer svid.Close()
 	s, _ := svid.Current()

@@ -6,11 +6,8 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
-	"sync"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/agent"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
 // nonWorkloadPath matches the SPIFFE ID paths of Dodona's other roles.
@@ -21,6 +18,7 @@ type workloadOptions struct {
 	caller   string // caller service; a workload identity's own service overrides it
 	region   string // caller region, or empty
 	cacheDir string // empty = no disk cache
+	enroll   tokenFlags
 }
 
 // workload is the SDK client of a long-running command. It outlives the command's
@@ -30,9 +28,6 @@ type workload struct {
 	log      *slog.Logger   // stderr; JSON with --json
 	identity identitySource // nil without mTLS
 	service  string         // of the identity; empty unless it is a workload identity
-
-	stopRenewal context.CancelFunc
-	renewal     sync.WaitGroup
 }
 
 // dialWorkload creates a client from the global flags without waiting for a host.
@@ -47,31 +42,21 @@ func (a *app) dialWorkload(ctx context.Context, o workloadOptions, extra ...dona
 	}
 	w := &workload{log: a.serviceLogger()}
 	options := []dona.Option{dona.WithLogger(w.log), dona.WithCacheDir(o.cacheDir)}
-	var dir string
-	w.identity, dir, err = a.openIdentity(svidfile.Options{
-		Failed:   func(err error) { w.log.Warn("invalid identity files; keeping the previous identity", "error", err) },
-		Replaced: func() { w.log.Info("identity reloaded") },
-	})
-	if err != nil {
+	if w.identity, err = a.openWorkloadIdentity(ctx, hosts, o.enroll, w.log); err != nil {
 		return nil, err
 	}
-	renew := false
 	if w.identity != nil {
 		if service, ok := strings.CutPrefix(w.identity.ID().Path(), "/svc/"); ok {
-			w.service, renew = service, dir != ""
+			w.service = service
 		} else if !nonWorkloadPath.MatchString(w.identity.ID().Path()) {
 			w.service = o.caller // a foreign ID: the host checks this against identity.roles_file
 		}
 		options = append(options, dona.WithIdentity(w.identity))
 	}
 	options = append(options, dona.WithCaller(cmp.Or(w.service, o.caller), o.region))
-	ctx, w.stopRenewal = context.WithCancel(context.WithoutCancel(ctx))
-	if w.client, err = dona.Dial(ctx, hosts, append(options, extra...)...); err != nil {
+	if w.client, err = dona.Dial(context.WithoutCancel(ctx), hosts, append(options, extra...)...); err != nil {
 		w.close()
 		return nil, usage("%v", err)
-	}
-	if renew {
-		w.renewal.Go(func() { agent.RenewFiles(ctx, hosts, dir, w.identity, w.log) })
 	}
 	return w, nil
 }
@@ -83,8 +68,6 @@ func (w *workload) close() {
 			w.log.Warn("could not deliver the final updates to a host", "error", err)
 		}
 	}
-	w.stopRenewal()
-	w.renewal.Wait()
 	if w.identity != nil {
 		_ = w.identity.Close()
 	}

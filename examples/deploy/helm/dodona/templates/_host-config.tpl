@@ -9,6 +9,7 @@ bootstrap: {listen: "0.0.0.0:7601", reach: tls}
 http: {listen: "0.0.0.0:7602"}
 identity:
   sans: {{ concat (list $address (print $address "." .Values.clusterDomain)) (.Values.host.sans | default list) | toJson }}
+  renew_grace: 24h
   ca_cert: /etc/dona/ca/tls.crt
   ca_key: /etc/dona/ca/tls.key
   {{- if .Values.keys.nextCASecret }}
