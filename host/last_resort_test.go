@@ -2,37 +2,36 @@ package host_test
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/go-hclog"
-	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/host"
-	"github.com/dodona-project/dodona/host/config"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
-func secondAdmin(t *testing.T, flags map[string]string) svidtest.Source {
-	t.Helper()
-	c, err := config.Load("", nil, flags)
-	check(t, err)
-	operator, err := host.IssueOperator(t.Context(), c, host.OperatorRequest{Name: "bob"}, hclog.NewNullLogger())
-	check(t, err)
-	svid, err := x509svid.Parse(operator.Cert, operator.Key)
-	check(t, err)
-	bundle, err := x509bundle.Parse(svid.ID.TrustDomain(), operator.Bundle)
-	check(t, err)
-	return svidtest.Source{SVID: svid, Bundle: bundle}
+// enrollService returns an identity that the host has issued for a service.
+func (r *running) enrollService(admin identity.Source, service string) svidtest.Source {
+	r.t.Helper()
+	token, err := r.adminClient(admin).CreateToken(r.t.Context(), &donav1.CreateTokenRequest{Service: service, TtlSeconds: 600})
+	check(r.t, err)
+	text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
+	check(r.t, err)
+	var where struct{ Bootstrap string }
+	check(r.t, json.Unmarshal(text, &where))
+	svid, err := identity.Bootstrap(r.t.Context(), where.Bootstrap, identity.Request{Token: token.Token})
+	check(r.t, err)
+	return svidtest.Source{SVID: svid.X509, Bundle: svid.Bundle}
 }
 
 func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
@@ -47,16 +46,17 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 			app := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 			defer app.Close()
 			flags, admin := initCluster(t, map[string]string{"heartbeat": map[bool]string{false: "200ms", true: "1m"}[stillListed]})
-			owner := secondAdmin(t, flags) // an admin cannot revoke itself
 			r := start(t, flags)
+			owner := r.enrollService(admin, "web")
 			conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(owner))))
 			check(t, err)
 			defer func() { _ = conn.Close() }()
 			stream, err := donav1.NewControlPlaneClient(conn).RegisterEndpoint(ctx)
 			check(t, err)
 			check(t, stream.Send(&donav1.EndpointHeartbeat{Service: "web", EndpointId: "a", Address: app.Listener.Addr().String(), Variant: "v1"}))
-			_, err = stream.Header()
-			check(t, err)
+			if header, err := stream.Header(); err != nil || len(header.Get("dona-lease-id")) == 0 {
+				t.Fatalf("not registered: %v", stream.RecvMsg(&donav1.RegisterAck{}))
+			}
 			if stillListed {
 				check(t, r.stop())
 				r = start(t, flags)
@@ -81,7 +81,7 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 			if !serves() || (client.Service("web").Status().Endpoints == 1) != stillListed {
 				t.Fatalf("the request failed or the endpoint has the wrong state: %+v", client.Service("web").Status())
 			}
-			_, err = operator.RevokeIdentity(ctx, &donav1.RevokeIdentityRequest{SpiffeId: "admin/bob"})
+			_, err = operator.RevokeIdentity(ctx, &donav1.RevokeIdentityRequest{SpiffeId: "svc/web"})
 			check(t, err)
 			until(t, "the revocation", func() bool { return !serves() })
 		})

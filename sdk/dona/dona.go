@@ -158,6 +158,9 @@ func (p *Pick) Done(o Outcome) {
 // an expired deadline with Done, as a failure.
 func (p *Pick) Abandon(waited time.Duration) {
 	if p.load != nil {
+		if p.program.LastResort(p.index) {
+			p.load.AddFailure() // otherwise a frozen last resort is never passed over
+		}
 		p.service.client.reporter.Abandoned(p.program, p.index, waited)
 		p.Cancel()
 	}

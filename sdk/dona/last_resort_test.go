@@ -147,6 +147,26 @@ func TestLastResortWhenListedEndpointsRefuse(t *testing.T) {
 	})
 }
 
+func TestLastResortLeavesAFrozenEndpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, &donav1.ConfigSnapshot{LastResort: &donav1.LastResort{Endpoints: []*donav1.LastResortEndpoint{
+			silentEndpoint("v1-silent"), {Endpoint: named("v1-frozen"), Cause: donav1.LastResortEndpoint_CAUSE_UNHEALTHY},
+		}}}, "v1-silent")
+		hung := make([]dona.Pick, 5)
+		for i := range hung {
+			if hung[i], _ = f.Client.Service("checkout").Pick(t.Context(), dona.Request{}); hung[i].Endpoint.ID != "v1-frozen" {
+				t.Fatalf("picked %+v", hung[i].Endpoint)
+			}
+		}
+		f.listen("v1-frozen")
+		f.expect(10, "v1-silent:10")
+		for i := range hung {
+			hung[i].Abandon(time.Second)
+		}
+		f.expect(10, "v1-silent:10")
+	})
+}
+
 func TestSilentStableKeepsItsShare(t *testing.T) {
 	for _, stableListens := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

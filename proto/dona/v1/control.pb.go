@@ -940,7 +940,8 @@ type EndpointHeartbeat struct {
 	// Random and constant for one registration across reconnects, so that the host
 	// can distinguish a restart from a lost connection. 0 = unknown.
 	InstanceId uint64 `protobuf:"fixed64,13,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	// The application crashed or fails its health check. Send it with draining.
+	// The application crashed or fails its health check, so the endpoint is only a last
+	// resort. Send it with draining.
 	Failed        bool `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

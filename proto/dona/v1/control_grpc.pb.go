@@ -57,7 +57,7 @@ type ControlPlaneClient interface {
 	// headers dona-lease-id and dona-heartbeat-ms, and sends RegisterAck after a graceful
 	// deregistration. The endpoint is removed when the stream breaks or after three missed
 	// heartbeats. If the host closes the stream, the endpoint has three intervals to
-	// reconnect.
+	// reconnect. An endpoint that is removed without a deregistration remains a last resort.
 	//
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
@@ -712,7 +712,7 @@ type ControlPlaneServer interface {
 	// headers dona-lease-id and dona-heartbeat-ms, and sends RegisterAck after a graceful
 	// deregistration. The endpoint is removed when the stream breaks or after three missed
 	// heartbeats. If the host closes the stream, the endpoint has three intervals to
-	// reconnect.
+	// reconnect. An endpoint that is removed without a deregistration remains a last resort.
 	//
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//

@@ -28,6 +28,10 @@ type resort struct {
 	*pool
 	kind Kind
 	what string // for traces
+
+	// overflow is set for unhealthy endpoints that silent ones follow. Their calls in
+	// flight count as failures, so that a frozen endpoint does not collect every request.
+	overflow bool
 }
 
 // role is a variant's place in the split, in order of preference.
@@ -107,20 +111,26 @@ func (p *Program) addResorts(v *View, spare []int32) {
 	}
 	addEligible := func(variant int32, kind Kind, what string) {
 		if variant >= 0 && v.pools[variant] != nil {
-			v.resorts = append(v.resorts, resort{v.pools[variant], kind, what + p.variants[variant].name})
+			v.resorts = append(v.resorts, resort{pool: v.pools[variant], kind: kind, what: what + p.variants[variant].name})
 		}
 	}
-	addSpare := func(roles ...role) {
-		for _, what := range [...]string{"unhealthy or terminating endpoints", "silent endpoints"} {
-			for _, r := range roles {
-				members := slices.DeleteFunc(slices.Clone(spare), func(i int32) bool {
-					return p.role(p.details[i].variant) != r || (p.details[i].cause == silent) != (what == "silent endpoints")
-				})
-				if len(members) > 0 {
-					v.resorts = append(v.resorts, resort{p.newPool(even, members), KindLastResort, what})
-				}
+	spareSteps := func(isSilent bool, what string, roles []role) (steps []resort) {
+		for _, r := range roles {
+			members := slices.DeleteFunc(slices.Clone(spare), func(i int32) bool {
+				return p.role(p.details[i].variant) != r || (p.details[i].cause == silent) != isSilent
+			})
+			if len(members) > 0 {
+				steps = append(steps, resort{pool: p.newPool(even, members), kind: KindLastResort, what: what})
 			}
 		}
+		return steps
+	}
+	addSpare := func(roles ...role) {
+		first, then := spareSteps(false, "unhealthy or terminating endpoints", roles), spareSteps(true, "silent endpoints", roles)
+		for i := range first {
+			first[i].overflow = len(then) > 0
+		}
+		v.resorts = slices.Concat(v.resorts, first, then)
 	}
 	canary := int32(-1)
 	for _, variant := range v.fallbacks {
@@ -172,7 +182,7 @@ func (p *Program) pickResort(from *resort, req *Request, res *Result, allowFaili
 	}
 	for n := range from.members {
 		i := from.members[(first+n)%len(from.members)]
-		if slices.Contains(req.Tried, p.endpoints[i].ID) || !p.details[i].admits(allowFailing) {
+		if slices.Contains(req.Tried, p.endpoints[i].ID) || !from.admits(&p.details[i], allowFailing) {
 			continue
 		}
 		res.Endpoint, res.Load, res.Kind, res.Reason = i, p.details[i].load, from.kind, donav1.Reason_REASON_DEFAULT
@@ -185,11 +195,15 @@ func (p *Program) pickResort(from *resort, req *Request, res *Result, allowFaili
 	return false
 }
 
-func (d *detail) admits(allowFailing bool) bool {
+func (r *resort) admits(d *detail, allowFailing bool) bool {
+	failures := d.load.Failures()
+	if r.overflow {
+		failures += d.load.InFlight()
+	}
 	switch {
 	case d.load.Retired():
 		return false
-	case d.load.Failures() < failingAfter:
+	case failures < failingAfter:
 		return true
 	case d.cause != silent:
 		return allowFailing
