@@ -336,6 +336,8 @@ func (h *Host) Run(ctx context.Context) error {
 	loop("sharing", h.control.EndShutOut)
 	loop("ofrep", h.runOFREP)
 	loop("controllers", h.watchControllers)
+	loop("last resort", h.watchLastResort)
+	loop("revoked endpoints", h.evictRevoked)
 	loop("planner", h.planner.Run)
 	loop("checks", h.checks.Run)
 	loop("checker", h.checker.Run)
