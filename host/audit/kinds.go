@@ -36,7 +36,7 @@ var kinds = func() map[string][]string {
 		"rollout.abort":      rolloutKeys,
 		"rollout.supersede":  rolloutKeys,
 		"quarantine.lift":    "variant reason",
-		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort",
+		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters",
 		"endpoint.register":  endpointKeys,
 		"endpoint.gone":      endpointKeys,
 		"call.decision":      "decision allowed_regions endpoint_id endpoint_region rule_id config_version count note from_ms to_ms",

@@ -248,7 +248,7 @@ func (d *Decision) breached(e Evidence) bool {
 	case i >= 0:
 		c := d.Checks[i]
 		d.Decisive = &c
-		d.withdraw(RolledBack, e, "breach", c.Name+": "+c.Detail)
+		d.withdraw(RolledBack, e, "breach", c.Name+": "+c.Detail+reportedBy(c, e.Traffic))
 	case n.crashes > n.Plan.maxCrashes():
 		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes()))
 	case !n.GoneSince.IsZero() && n.Gone >= time.Duration(beats)*e.Heartbeat:

@@ -3,6 +3,7 @@ package rollout
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -29,6 +30,7 @@ type Traffic struct {
 	earlierStable              *statev1.Histogram
 	canaryOpen, stableOpen     openCalls
 	canaryRecent, stableRecent outcomes
+	callers                    []*statev1.CallerCounts // of the canary
 }
 
 // quiet reports whether the canary has had no recent call and has no open stream.
@@ -136,6 +138,7 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		Step:          Sample{counts.GetCanary(), counts.GetStable()},
 		Late:          Sample{counts.GetLateCanary(), counts.GetLateStable()},
 		earlierStable: counts.GetEarlierStable(),
+		callers:       counts.GetCallers(),
 	}
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
 	if _, err := tx.GetMany(windowKey(service, canary), windowKey(service, stable), openKey(service)); err != nil {
@@ -166,6 +169,9 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 				t.stableOpen = append(t.stableOpen, call)
 			case call.GetVariant() == canary && call.GetWaitingMs() <= age:
 				t.canaryOpen = append(t.canaryOpen, call)
+				if caller, _, named := strings.Cut(report.GetReporter(), "/"); named && !call.GetStreaming() {
+					t.callers = addCaller(t.callers, &statev1.CallerCounts{Caller: caller, Unanswered: uint64(call.GetCount())})
+				}
 			}
 		}
 	}

@@ -98,6 +98,9 @@ func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.
 		default:
 			continue
 		}
+		if h == counts.Canary {
+			counts.Callers = addCaller(counts.Callers, callerCounts(call, add))
+		}
 		changed = true
 	}
 	if !changed {

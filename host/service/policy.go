@@ -80,6 +80,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if next.AuditPerBatch {
 			detail["audit_per_batch"] = "true"
 		}
+		if len(next.Reporters) > 0 {
+			detail["reporters"] = audit.Value(next.Reporters)
+		}
 		if next.LastResortDisabled {
 			detail["last_resort"] = "false"
 		}
@@ -134,8 +137,11 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
 		return err
 	}
-	if req.Residency == nil && req.Strategy == "" && req.StrategyConfig == nil && req.Probe == "" && req.ProbeConfig == nil && !req.ClearResidency && req.HoldNewVariants == nil && req.AuditPerBatch == nil && req.LastResort == nil {
+	if proto.Equal(req, &donav1.SetServicePolicyRequest{Service: req.Service}) {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
+	}
+	if err := checkReporters(req); err != nil {
+		return err
 	}
 	if req.ClearResidency && req.Residency != nil {
 		return refusal.Field("clear_residency", "cannot be combined with residency")
@@ -195,6 +201,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 	if req.AuditPerBatch != nil {
 		policy.AuditPerBatch = *req.AuditPerBatch
 	}
+	if req.ClearReporters || len(req.Reporters) > 0 {
+		policy.Reporters = slices.Compact(slices.Sorted(slices.Values(req.Reporters)))
+	}
 	if req.LastResort != nil {
 		policy.LastResortDisabled = !*req.LastResort
 	}
@@ -245,6 +254,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if old.AuditPerBatch != next.AuditPerBatch {
 		parts = append(parts, "audit_per_batch")
+	}
+	if !slices.Equal(old.Reporters, next.Reporters) {
+		parts = append(parts, "reporters")
 	}
 	if old.LastResortDisabled != next.LastResortDisabled {
 		parts = append(parts, "last_resort")

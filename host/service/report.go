@@ -109,6 +109,7 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 		one.durability = store.Hard
 	}
 	for _, items := range one.items {
+		items.calls, items.abandoned = attributed(items.calls, by), attributed(items.abandoned, by)
 		one.size += r.cost(items)
 		one.urgent = one.urgent || r.measured(items.service)
 	}

@@ -27,9 +27,10 @@ type reportTx struct {
 
 // reportedService is the state of one service that all reports of a group share.
 type reportedService struct {
-	head     *statev1.ServiceHead // nil if the service is unknown or corrupt
-	loaded   bool                 // pending and perBatch are set
-	pending  *audit.Pending       // nil if the chain is corrupt
+	head     *statev1.ServiceHead  // nil if the service is unknown or corrupt
+	policy   *donav1.ServicePolicy // nil if it is corrupt
+	loaded   bool                  // pending and perBatch are set
+	pending  *audit.Pending        // nil if the chain is corrupt
 	perBatch bool
 	stats    []stats // not written yet
 }
@@ -70,12 +71,12 @@ func (t *reportTx) prefetch(group []*report) error {
 			if limits.Service(items.service) != nil {
 				continue
 			}
-			keys = append(keys, headKey(items.service))
+			keys = append(keys, headKey(items.service), policyKey(items.service))
 			if !r.by.owns(items.service) {
 				keys = append(keys, sharedKey(items.service))
 			}
 			if items.audited > 0 {
-				keys = append(append(keys, policyKey(items.service)), audit.PendingKeys(items.service, t.plane.host)...)
+				keys = append(keys, audit.PendingKeys(items.service, t.plane.host)...)
 			}
 		}
 	}
@@ -133,6 +134,9 @@ func (t *reportTx) service(by Reporter, name string) (*reportedService, error) {
 				return nil, err
 			} else if version != 0 {
 				s.head = head
+				if s.policy, err = t.plane.Policy(t.tx, name); ignoreDamage(err) != nil {
+					return nil, err
+				}
 			}
 		}
 	}
@@ -157,6 +161,7 @@ func ignoreDamage(err error) error {
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
 	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures}
 	r.result.dropped += uint32(items.size() - kept.size())
+	kept.calls, kept.abandoned = s.heard(kept.calls), s.heard(kept.abandoned)
 	if items.audited > 0 || items.auditLost || gap > 0 {
 		if recorded, err := t.audit(r, s, items, gap); err != nil {
 			return err
@@ -165,7 +170,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			kept.exposures = nil
 		}
 	}
-	if t.rollouts != nil && len(items.open) > 0 {
+	if t.rollouts != nil && len(items.open) > 0 && (r.by.Service == "" || s.hears(r.by.Service)) {
 		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
 			r.result.dropped += uint32(len(items.open))
 		} else if err != nil {
@@ -194,14 +199,10 @@ func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*
 // audit records a report's decisions, exposures and gaps, as counts or as entries.
 func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap uint64) (recorded bool, err error) {
 	if !s.loaded {
-		policy, err := t.plane.Policy(t.tx, items.service)
-		if ignoreDamage(err) != nil {
-			return false, err
-		}
 		if s.pending, err = t.plane.audit.Pending(t.tx, items.service, t.plane.host); ignoreDamage(err) != nil {
 			return false, err
 		}
-		s.loaded, s.perBatch = true, policy.GetAuditPerBatch() && !t.storeFull
+		s.loaded, s.perBatch = true, s.policy.GetAuditPerBatch() && !t.storeFull
 		if s.perBatch {
 			t.summarized.Delete(items.service)
 		} else if !t.storeFull {

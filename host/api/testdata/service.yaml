@@ -10,6 +10,7 @@ policy:
       order: zone
   probe: http
   hold_new_variants: true
+  reporters: [edge, shop]
   audit_per_batch: true
 segments:
   staff:

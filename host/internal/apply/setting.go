@@ -104,6 +104,9 @@ func (s *spec) policySettings() settings {
 	if s.lastResort != nil {
 		add("last_resort", boolean(s.lastResort), &request{LastResort: s.lastResort}, &request{LastResort: new(true)})
 	}
+	if r := s.reporters; r != nil {
+		add("reporters", reportersCodec(r), &request{Reporters: *r, ClearReporters: len(*r) == 0}, &request{ClearReporters: true})
+	}
 	if s.auditPerBatch != nil {
 		add("audit_per_batch", boolean(s.auditPerBatch), &request{AuditPerBatch: s.auditPerBatch}, &request{AuditPerBatch: new(false)})
 	}

@@ -23,6 +23,7 @@ type spec struct {
 	residency           *donav1.ResidencyPolicy
 	strategy, probe     *plugin
 	hold, auditPerBatch *bool
+	reporters           *[]string
 	lastResort          *bool
 	segments, flags     map[string]*flag
 	ingress             []*donav1.Ingress
@@ -63,6 +64,7 @@ func (s *spec) codec() codec {
 			{"probe", optional(&s.probe, pluginCodec), "Health check plugin, or none."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Give new variants no traffic until a rollout or flag selects them. Default: true if the file has a rollout template."},
 			{"last_resort", optional(&s.lastResort, boolean), "Use other variants and unhealthy or silent endpoints when a request has no eligible endpoint. Default: true."},
+			{"reporters", optional(&s.reporters, reportersCodec), "Caller services whose reports count toward rollouts. Default, or if empty: all."},
 			{"audit_per_batch", optional(&s.auditPerBatch, boolean), "Audit each client report instead of summaries. Requires the admin role."},
 		}), "Service policy."},
 		{"segments", named(s.segments, limits.FlagsPerService, segmentCodec), "Reusable groups of users, by name."},
@@ -72,6 +74,8 @@ func (s *spec) codec() codec {
 		{"rollout", optional(&s.rollout, templateCodec), "Template for the rollouts that a change of variant starts."},
 	})
 }
+
+func reportersCodec(p *[]string) codec { return set(p, limits.ConsumersPerService, limits.Service) }
 
 func regions(p *[]string) codec { return set(p, limits.RegionsPerRule, limits.Name) }
 

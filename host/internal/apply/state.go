@@ -64,6 +64,9 @@ func (s *state) spec() *spec {
 	if p.LastResortDisabled {
 		out.lastResort = new(false)
 	}
+	if len(p.Reporters) > 0 {
+		out.reporters = &p.Reporters
+	}
 	if p.AuditPerBatch {
 		out.auditPerBatch = &p.AuditPerBatch
 	}

@@ -564,6 +564,7 @@ type StepCounts struct {
 	LateCanary     *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
 	LateStable     *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
 	EarlierStable  *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"` // sum of the earlier steps
+	Callers        []*CallerCounts        `protobuf:"bytes,9,rep,name=callers,proto3" json:"callers,omitempty"`                                  // of canary and late_canary; only the 16 worst
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -654,6 +655,90 @@ func (x *StepCounts) GetEarlierStable() *Histogram {
 	return nil
 }
 
+func (x *StepCounts) GetCallers() []*CallerCounts {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+// What one caller service reported about the canary.
+type CallerCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        string                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Requests      uint64                 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
+	Errors        uint64                 `protobuf:"varint,3,opt,name=errors,proto3" json:"errors,omitempty"`
+	Unanswered    uint64                 `protobuf:"varint,4,opt,name=unanswered,proto3" json:"unanswered,omitempty"` // abandoned by the caller
+	SlowestUs     uint64                 `protobuf:"varint,5,opt,name=slowest_us,json=slowestUs,proto3" json:"slowest_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerCounts) Reset() {
+	*x = CallerCounts{}
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerCounts) ProtoMessage() {}
+
+func (x *CallerCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerCounts.ProtoReflect.Descriptor instead.
+func (*CallerCounts) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CallerCounts) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *CallerCounts) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *CallerCounts) GetErrors() uint64 {
+	if x != nil {
+		return x.Errors
+	}
+	return 0
+}
+
+func (x *CallerCounts) GetUnanswered() uint64 {
+	if x != nil {
+		return x.Unanswered
+	}
+	return 0
+}
+
+func (x *CallerCounts) GetSlowestUs() uint64 {
+	if x != nil {
+		return x.SlowestUs
+	}
+	return 0
+}
+
 // win/<service>/<variant>: the rolling window, one bucket a second.
 type Window struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -664,7 +749,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +761,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +774,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Window) GetBuckets() []*Bucket {
@@ -709,7 +794,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +806,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +819,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Bucket) GetSecond() int64 {
@@ -763,7 +848,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +860,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +873,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Histogram) GetRequests() uint64 {
@@ -836,7 +921,7 @@ type QueryRun struct {
 
 func (x *QueryRun) Reset() {
 	*x = QueryRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +933,7 @@ func (x *QueryRun) String() string {
 func (*QueryRun) ProtoMessage() {}
 
 func (x *QueryRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +946,7 @@ func (x *QueryRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRun.ProtoReflect.Descriptor instead.
 func (*QueryRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QueryRun) GetRolloutId() string {
@@ -934,7 +1019,7 @@ type QueryResult struct {
 
 func (x *QueryResult) Reset() {
 	*x = QueryResult{}
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1031,7 @@ func (x *QueryResult) String() string {
 func (*QueryResult) ProtoMessage() {}
 
 func (x *QueryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1044,7 @@ func (x *QueryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResult.ProtoReflect.Descriptor instead.
 func (*QueryResult) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QueryResult) GetHostId() string {
@@ -1123,7 +1208,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\breporter\x18\x01 \x01(\tR\breporter\x12\x1f\n" +
 	"\vreceived_ms\x18\x02 \x01(\x03R\n" +
 	"receivedMs\x12(\n" +
-	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xf5\x02\n" +
+	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xa7\x03\n" +
 	"\n" +
 	"StepCounts\x12\x1d\n" +
 	"\n" +
@@ -1137,7 +1222,17 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"lateCanary\x124\n" +
 	"\vlate_stable\x18\a \x01(\v2\x13.state.v1.HistogramR\n" +
 	"lateStable\x12:\n" +
-	"\x0eearlier_stable\x18\b \x01(\v2\x13.state.v1.HistogramR\rearlierStable\"4\n" +
+	"\x0eearlier_stable\x18\b \x01(\v2\x13.state.v1.HistogramR\rearlierStable\x120\n" +
+	"\acallers\x18\t \x03(\v2\x16.state.v1.CallerCountsR\acallers\"\x99\x01\n" +
+	"\fCallerCounts\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x1a\n" +
+	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
+	"\x06errors\x18\x03 \x01(\x04R\x06errors\x12\x1e\n" +
+	"\n" +
+	"unanswered\x18\x04 \x01(\x04R\n" +
+	"unanswered\x12\x1d\n" +
+	"\n" +
+	"slowest_us\x18\x05 \x01(\x04R\tslowestUs\"4\n" +
 	"\x06Window\x12*\n" +
 	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\"K\n" +
 	"\x06Bucket\x12\x16\n" +
@@ -1189,49 +1284,51 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
 	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
 	(*OpenReports)(nil),            // 2: state.v1.OpenReports
 	(*OpenReport)(nil),             // 3: state.v1.OpenReport
 	(*StepCounts)(nil),             // 4: state.v1.StepCounts
-	(*Window)(nil),                 // 5: state.v1.Window
-	(*Bucket)(nil),                 // 6: state.v1.Bucket
-	(*Histogram)(nil),              // 7: state.v1.Histogram
-	(*QueryRun)(nil),               // 8: state.v1.QueryRun
-	(*QueryResult)(nil),            // 9: state.v1.QueryResult
-	(*v1.StartRolloutRequest)(nil), // 10: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 11: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 12: dona.v1.AnalysisResult
-	(*v1.OpenCalls)(nil),           // 13: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 14: dona.v1.Verdict
+	(*CallerCounts)(nil),           // 5: state.v1.CallerCounts
+	(*Window)(nil),                 // 6: state.v1.Window
+	(*Bucket)(nil),                 // 7: state.v1.Bucket
+	(*Histogram)(nil),              // 8: state.v1.Histogram
+	(*QueryRun)(nil),               // 9: state.v1.QueryRun
+	(*QueryResult)(nil),            // 10: state.v1.QueryResult
+	(*v1.StartRolloutRequest)(nil), // 11: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 12: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 13: dona.v1.AnalysisResult
+	(*v1.OpenCalls)(nil),           // 14: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 15: dona.v1.Verdict
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	10, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	11, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	11, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	12, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	11, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	11, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	12, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	12, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	13, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	12, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	12, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	13, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
 	3,  // 8: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	13, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	7,  // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	7,  // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	7,  // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	7,  // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	7,  // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	6,  // 15: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	7,  // 16: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	9,  // 17: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	14, // 18: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	14, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	8,  // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	8,  // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	8,  // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	8,  // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	8,  // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	5,  // 15: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	7,  // 16: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	8,  // 17: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	10, // 18: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	15, // 19: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -1245,7 +1342,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,7 +21,7 @@ func (a *app) policyCommand() *cobra.Command {
 }
 
 type policyFlags struct {
-	regions                   []string
+	regions, reporters        []string
 	rule                      string
 	clear, hold, holdSet      bool
 	strategy, strategyConfig  string
@@ -43,6 +44,7 @@ func (a *app) policySetCommand() *cobra.Command {
   dona policy set checkout --probe none
   dona policy set checkout --hold-new-variants
   dona policy set checkout --last-resort=false
+  dona policy set checkout --reporter edge,shop
   dona policy set checkout --clear-residency`,
 		Args: positional("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -74,6 +76,7 @@ func (a *app) policySetCommand() *cobra.Command {
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
+	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
 	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
 	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
 	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
@@ -99,6 +102,14 @@ func (f *policyFlags) request(a *app, service string) (*donav1.SetServicePolicyR
 	if f.perBatchSet {
 		request.AuditPerBatch = &f.perBatch
 	}
+	if request.ClearReporters = slices.Contains(f.reporters, "*"); !request.ClearReporters {
+		request.Reporters = f.reporters
+	}
+	for _, reporter := range request.Reporters {
+		if err := limits.Service(reporter); err != nil {
+			return nil, usage("--reporter %v", err)
+		}
+	}
 	if f.lastResortSet {
 		request.LastResort = &f.lastResort
 	}
@@ -108,7 +119,7 @@ func (f *policyFlags) request(a *app, service string) (*donav1.SetServicePolicyR
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, usage("--clear-residency cannot be combined with --region")
-	case len(f.regions) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && !f.lastResortSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case len(f.regions)+len(f.reporters) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && !f.lastResortSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, usage("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {

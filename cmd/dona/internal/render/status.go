@@ -242,6 +242,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	if p.GetAuditPerBatch() {
 		out = append(out, line("audit", "entries for each client report"))
 	}
+	if reporters := p.GetReporters(); len(reporters) > 0 {
+		out = append(out, line("reporters", Clean(strings.Join(reporters, ", "))))
+	}
 	if p.GetLastResortDisabled() {
 		out = append(out, line("fallback", "last-resort routing is off"))
 	}

@@ -1,0 +1,55 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// attributed returns calls that all name their caller, if the reporter has an identity.
+// It does not modify the batch, whose digest identifies a retry.
+func attributed(calls []*donav1.CallOutcome, by Reporter) []*donav1.CallOutcome {
+	if by.Service == "" || !slices.ContainsFunc(calls, func(c *donav1.CallOutcome) bool { return c.CallerService != by.Service }) {
+		return calls
+	}
+	named := make([]*donav1.CallOutcome, len(calls))
+	for i, c := range calls {
+		named[i] = proto.CloneOf(c)
+		named[i].CallerService = by.Service
+	}
+	return named
+}
+
+// hears reports whether a caller's reports count toward the service's statistics.
+func (s *reportedService) hears(caller string) bool {
+	reporters := s.policy.GetReporters()
+	return len(reporters) == 0 || slices.Contains(reporters, caller)
+}
+
+// heard omits the calls of callers that the policy does not list as reporters.
+func (s *reportedService) heard(calls []*donav1.CallOutcome) []*donav1.CallOutcome {
+	if len(s.policy.GetReporters()) == 0 {
+		return calls
+	}
+	return slices.DeleteFunc(slices.Clone(calls), func(c *donav1.CallOutcome) bool { return !s.hears(c.CallerService) })
+}
+
+func checkReporters(req *donav1.SetServicePolicyRequest) error {
+	if req.ClearReporters && len(req.Reporters) > 0 {
+		return refusal.Field("clear_reporters", "cannot be combined with reporters")
+	}
+	if len(req.Reporters) > limits.ConsumersPerService {
+		return refusal.Field("reporters", "has %d names: the limit is %d", len(req.Reporters), limits.ConsumersPerService)
+	}
+	var err error
+	for i, name := range req.Reporters {
+		err = cmp.Or(err, refusal.Check(fmt.Sprintf("reporters[%d]", i), limits.Service(name)))
+	}
+	return err
+}
