@@ -91,7 +91,7 @@ func (o *own) renew(ctx context.Context) error {
 	o.svid.Store(svid)
 	if storeErr != nil {
 		leaf := svid.Certificates[0]
-		o.log.Warn("signed the host certificate without the store; it will be audited later", "serial", leaf.SerialNumber.Text(16), "error", storeErr)
+		o.log.Warn("signed the host certificate without the store; it will be audited later", "serial", leaf.SerialNumber.Text(16), "reason", storeErr.Error())
 		o.unrecorded = append(o.unrecorded[max(len(o.unrecorded)+1-maxUnrecorded, 0):], leaf)
 	}
 	return nil

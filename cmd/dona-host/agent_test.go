@@ -115,7 +115,7 @@ func TestAgent(t *testing.T) {
 	rotate(1)
 	run("svid", "ca", "prepare")
 	rotate(1)
-	run("svid", "ca", "activate")
+	until(t, "the activation", func() bool { _, code := tool(t, env, cli, "svid", "ca", "activate"); return code == 0 })
 	if out, code := tool(t, env, cli, "svid", "ca", "retire"); code != 1 || !strings.Contains(out, "valid until") {
 		t.Errorf("the authority of an operator's SVID is retired, %d: %s", code, out)
 	}

@@ -169,3 +169,18 @@ func TestRenewalWithoutAReplica(t *testing.T) {
 	before := strings.Count(log.String(), "new SVID")
 	until(t, "three renewals", func() bool { return strings.Count(log.String(), "new SVID") >= before+3 })
 }
+
+// cert-manager replaces an intermediate's key when it renews the certificate.
+func TestIntermediateReplacedInPlace(t *testing.T) {
+	s := newPKIShell(t)
+	s.run(opensslPKI+"cp first.chain ca.chain; cp first.key ca.key; dona-host init h --identity-ca-cert ca.chain --identity-ca-key ca.key", 0, "")
+	s.run("cp second.chain ca.chain; cp second.key ca.key", 0, "")
+	s.start()
+	s.run("dona svid renew; openssl verify -partial_chain -CAfile second.pem h/admin/operator/cert.pem", 0, "OK")
+	s.signal(syscall.SIGTERM)
+
+	s.run("mkdir other; (cd other; "+opensslPKI+"); cp other/first.chain ca.chain; cp other/first.key ca.key", 0, "")
+	if code, stderr := s.refuse(); code != exitRefused || !strings.Contains(stderr, "identity.ca_cert") {
+		t.Errorf("an intermediate under another root: exit code %d: %s", code, stderr)
+	}
+}

@@ -50,7 +50,7 @@ func (s *HostAdmin) RevokeToken(ctx context.Context, req *donav1.RevokeTokenRequ
 func (s *HostAdmin) RolloverCA(ctx context.Context, req *donav1.RolloverCARequest) (*donav1.CAStatus, error) {
 	step, known := map[donav1.RolloverCARequest_Step]func(*identity.Issuer, context.Context, string) (identity.Authorities, error){
 		donav1.RolloverCARequest_STEP_PREPARE:  (*identity.Issuer).Prepare,
-		donav1.RolloverCARequest_STEP_ACTIVATE: (*identity.Issuer).Activate,
+		donav1.RolloverCARequest_STEP_ACTIVATE: (*identity.Issuer).ActivateWhenTrusted,
 		donav1.RolloverCARequest_STEP_RETIRE:   (*identity.Issuer).Retire,
 		donav1.RolloverCARequest_STEP_DROP:     (*identity.Issuer).Drop,
 	}[req.Step]
@@ -60,6 +60,8 @@ func (s *HostAdmin) RolloverCA(ctx context.Context, req *donav1.RolloverCAReques
 	switch {
 	case req.Existing && req.Step == donav1.RolloverCARequest_STEP_PREPARE:
 		step = (*identity.Issuer).PrepareExisting
+	case req.Force && req.Step == donav1.RolloverCARequest_STEP_ACTIVATE:
+		step = (*identity.Issuer).Activate
 	case req.Force && req.Step == donav1.RolloverCARequest_STEP_RETIRE:
 		step = (*identity.Issuer).ForceRetire
 	}

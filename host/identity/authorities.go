@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -81,6 +82,9 @@ func (i *Issuer) found(ctx context.Context) error {
 		i.o.Logger.Warn("this host does not issue identities", "error", err)
 		v.signer = nil
 	}
+	if v.signer != nil && v.signer.KeyID != v.activeID {
+		i.o.Logger.Info("signing with a new intermediate CA under the trusted root", "key_id", v.signer.KeyID, "replaces", v.activeID)
+	}
 	i.publish(v)
 	return nil
 }
@@ -108,8 +112,8 @@ func RequireCA(ctx context.Context, st store.Store) error {
 
 // judge refuses a host whose authorities are others than the store's.
 func (i *Issuer) judge(have *statev1.Authorities, v *view) error {
-	if g := i.o.Given; g != nil && !hasCA(have, g.KeyID) {
-		return fmt.Errorf("%w: identity.ca_cert contains CA %s, but this store's hosts use %s; configure the same CA on all hosts", store.ErrRefused, g.KeyID, v.activeID)
+	if g := i.o.Given; g != nil && !hasCA(have, g.KeyID) && i.substitute(have) == nil {
+		return fmt.Errorf("%w: identity.ca_cert contains CA %s, but this store's hosts use %s; configure that CA, or an intermediate under the same root", store.ErrRefused, g.KeyID, v.activeID)
 	}
 	if v.signer == nil {
 		return fmt.Errorf("%w: the key of this store's CA %s is missing; copy %s and attestation.key from a backup or another host's data directory (dona-host init --join does this), or set identity.ca_cert and identity.ca_key; if the key is lost, run dona-host operator --new-authority",
@@ -244,7 +248,7 @@ func (i *Issuer) viewOf(have *statev1.Authorities, version uint64, mine map[stri
 		v.keyIDs = append(v.keyIDs, a.GetKeyId())
 		if a.GetState() == active {
 			v.activeID = a.GetKeyId()
-			v.signer = mine[v.activeID]
+			v.signer = cmp.Or(mine[v.activeID], i.substitute(have))
 		}
 	}
 	return v, nil

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -71,6 +72,30 @@ func trustAnchor(trustDomain string, a *statev1.Authority) (*x509.Certificate, e
 		return x509.ParseCertificate(chain[len(chain)-1])
 	}
 	return cert, err
+}
+
+// sameRoot reports whether two CAs have trust anchors with the same name and key, so that
+// a client that trusts one also trusts the other.
+func sameRoot(a, b *statev1.Authority) bool {
+	root := func(ca *statev1.Authority) (*x509.Certificate, error) {
+		chain := append([][]byte{ca.GetCertificate()}, ca.GetChain()...)
+		return x509.ParseCertificate(chain[len(chain)-1])
+	}
+	x, errA := root(a)
+	y, errB := root(b)
+	return errA == nil && errB == nil && keyID(x) == keyID(y) && bytes.Equal(x.RawSubject, y.RawSubject)
+}
+
+// substitute returns identity.ca_cert if it is a new intermediate under the root of the
+// active CA, or nil. It signs in that CA's place. The record does not change, so hosts
+// that still have the previous intermediate keep working.
+func (i *Issuer) substitute(record *statev1.Authorities) *CA {
+	g := i.o.Given
+	if g == nil || len(g.intermediates()) == 0 || hasCA(record, g.KeyID) || slices.Contains(record.GetRemoved(), g.KeyID) ||
+		!sameRoot(g.record(active, time.Time{}), in(record, active)) {
+		return nil
+	}
+	return g
 }
 
 // bundleFor returns the bundle to send with a new SVID. It rejects an SVID that this

@@ -97,13 +97,14 @@ func (i *Issuer) cachedAuthorities(keys map[string]*CA) *statev1.Authorities {
 	if err == nil {
 		err = proto.Unmarshal(data, cached)
 	}
+	var v *view
 	if err == nil {
-		_, err = i.viewOf(cached, 0, keys)
+		v, err = i.viewOf(cached, 0, keys)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		i.o.Logger.Warn("cannot read the cached CA record", "file", file, "error", err)
 	}
-	if err != nil || keys[in(cached, active).GetKeyId()] == nil || i.o.Given != nil && !hasCA(cached, i.o.Given.KeyID) {
+	if err != nil || i.judge(cached, v) != nil {
 		return nil
 	}
 	return cached

@@ -106,9 +106,19 @@ func alreadyPrepared(keyID string) error {
 	return refusal.New(refusal.Precondition, "CA %s is already prepared; activate or drop it", keyID)
 }
 
-// Activate has the prepared authority sign from now on. What the one before has signed
-// stays valid until it expires.
+// Activate makes the prepared CA sign from now on, even if clients do not trust it yet.
+// The SVIDs of the previous CA stay valid until they expire.
 func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error) {
+	return i.activate(ctx, actor, 0)
+}
+
+// ActivateWhenTrusted is Activate, but fails until the CA has been in the bundle for one
+// SVID lifetime, by when every workload has renewed.
+func (i *Issuer) ActivateWhenTrusted(ctx context.Context, actor string) (Authorities, error) {
+	return i.activate(ctx, actor, i.o.TTL)
+}
+
+func (i *Issuer) activate(ctx context.Context, actor string, wait time.Duration) (Authorities, error) {
 	return i.change(ctx, func(tx store.Tx, have *statev1.Authorities) error {
 		next, was := in(have, prepared), in(have, active)
 		if next == nil {
@@ -129,6 +139,10 @@ func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error
 				return refusal.New(refusal.Precondition, "hosts missing the key of CA %s: %s; copy %s into their data directories first",
 					next.GetKeyId(), strings.Join(hosts[:min(len(hosts), 8)], ", "), "ca/"+strings.TrimPrefix(next.GetKeyId(), "sha256:")+".pem")
 			}
+		}
+		if until := time.UnixMilli(next.GetSinceMs()).Add(wait); wait > 0 && tx.Now().Before(until) && !sameRoot(next, was) {
+			return refusal.New(refusal.Precondition, "workloads may not trust CA %s until %s; activate it after that, or use --force, which locks out every client that has not renewed since it was prepared",
+				next.GetKeyId(), until.Add(time.Second).UTC().Format(time.RFC3339))
 		}
 		now := tx.Now().UnixMilli()
 		next.State, next.SinceMs = active, now

@@ -108,7 +108,7 @@ func testRotation(t *testing.T) {
 	dona := upgrade(keys("keys.caSecret=dodona-ca,keys.nextCASecret=ca-2", readFile(t, n.bundleFile())+next)...)
 	dona.run(t, "svid", "ca", "prepare", "--existing")
 	dona = n.login("dodona-operator", "")
-	dona.await(t, "its last SVID expires", "svid", "ca", "activate")
+	dona.await(t, "its last SVID expires", "svid", "ca", "activate", "--force")
 
 	// Neither the hosts nor a new client have the first CA now.
 	upgrade(keys("keys.caSecret=ca-2", next)...).await(t, "kept-flag", "flag", "list", "web")

@@ -39,8 +39,9 @@ host that created the CA to each of the others.`),
 				`Start signing with the prepared CA. Existing SVIDs stay valid until they expire, and
 the old CA stays in the trust bundle until you retire it.
 
-Run this only after every client has the new trust bundle. A client without it cannot
-connect, or renew, once the hosts have certificates from the new CA.`),
+This is rejected for one SVID lifetime after "prepare", unless both CAs have the same root.
+A client without the new trust bundle cannot connect, or renew, once the hosts have
+certificates from the new CA.`),
 			a.caStepCommand(donav1.RolloverCARequest_STEP_DROP, "drop", "Discard the prepared CA",
 				`Remove the prepared CA from the trust bundle and delete its key, for example to start
 over after losing the key. It has signed nothing, so no SVID is affected.`),
@@ -374,6 +375,8 @@ func (a *app) caStepCommand(step donav1.RolloverCARequest_Step, name, short, lon
 	switch step {
 	case donav1.RolloverCARequest_STEP_PREPARE:
 		cmd.Flags().BoolVar(&request.Existing, "existing", false, "use the CA in identity.next_ca_cert or in the host's ca directory instead of generating one")
+	case donav1.RolloverCARequest_STEP_ACTIVATE:
+		cmd.Flags().BoolVar(&request.Force, "force", false, "do not wait one SVID lifetime; clients that have not renewed since prepare lose access")
 	case donav1.RolloverCARequest_STEP_RETIRE:
 		cmd.Flags().BoolVar(&request.Force, "force", false, "do not wait for admin SVIDs; admins who have not renewed since activation lose access")
 	}
