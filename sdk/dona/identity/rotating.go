@@ -26,7 +26,8 @@ import (
 const (
 	pollInterval = time.Second // for Dir and the clock, which may jump after a suspend
 	leastWait    = 200 * time.Millisecond
-	recoveryWait = time.Second // that a handshake waits for an expired SVID to be renewed
+	outageWait   = 5 * time.Second // at most, between attempts without a valid SVID
+	recoveryWait = time.Second     // that a handshake waits for an expired SVID to be renewed
 )
 
 // Config says how an SVID is got and kept fresh.
@@ -191,7 +192,7 @@ func (r *Rotating) first(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		case <-time.After(jitter(wait)):
 		}
-		wait = min(2*wait, 5*time.Second)
+		wait = min(2*wait, outageWait)
 	}
 }
 
@@ -200,8 +201,7 @@ func temporary(err error) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only errors.Join at the top
 		return slices.ContainsFunc(joined.Unwrap(), temporary)
 	}
-	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.ResourceExhausted
+	return slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Canceled, codes.Aborted, codes.Internal}, status.Code(err))
 }
 
 // meant refuses an SVID on disk that is another one's.
@@ -251,7 +251,9 @@ func (r *Rotating) run(ctx context.Context) {
 			continue
 		}
 		r.failed.Store(&err)
-		wait = backOff(wait, lifeOf(s))
+		if wait = backOff(wait, lifeOf(s)); expired && temporary(err) {
+			wait = min(wait, outageWait)
+		}
 		next = attempted.Add(jitter(wait))
 		if !expired {
 			r.config.Log.Warn("SVID renewal failed", "expires", s.Expires(), "again_in", time.Until(next).Round(time.Millisecond), "error", err)
