@@ -177,7 +177,7 @@ func TestApplyIsIdempotentAuditedAndPrunesOnRequest(t *testing.T) {
 		if got := g.export(); got != full {
 			t.Errorf("export:\n%s", got)
 		}
-		want := "endpoint.register ingress.set " + strings.Repeat("policy.set ", 4) + "shared.set " + strings.Repeat("flag.set ", 4) + "policy.set service.apply"
+		want := "endpoint.register ingress.set " + strings.Repeat("policy.set ", 5) + "shared.set " + strings.Repeat("flag.set ", 4) + "policy.set service.apply"
 		if got := g.kinds("web"); got != want {
 			t.Errorf("audit entries: %s", got)
 		}

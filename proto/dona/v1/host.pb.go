@@ -1738,7 +1738,7 @@ type RolloverCARequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          RolloverCARequest_Step `protobuf:"varint,1,opt,name=step,proto3,enum=dona.v1.RolloverCARequest_Step" json:"step,omitempty"`
 	Existing      bool                   `protobuf:"varint,2,opt,name=existing,proto3" json:"existing,omitempty"` // STEP_PREPARE: use the unused CA in the host's ca directory
-	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`       // STEP_RETIRE: do not wait for the old CA's SVIDs to expire
+	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`       // STEP_ACTIVATE: do not wait one SVID lifetime after STEP_PREPARE. STEP_RETIRE: do not wait for the old CA's SVIDs to expire
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
