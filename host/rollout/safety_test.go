@@ -469,6 +469,15 @@ func TestRollbackIsVerified(t *testing.T) {
 			r.wantAlarms(0)
 		})
 	}
+	withRig(t, "stable loses its heartbeats but serves", func(r *rig) {
+		rollBack(r, "", flawed)
+		r.healthy(2)
+		r.down("v1", "eu", session.Broken)
+		for range 10 {
+			r.healthy(1)
+			r.want(rolledBack)
+		}
+	})
 	withRig(t, "stable crashes on its first request", func(r *rig) {
 		rollBack(r, "", flawed)
 		r.down("v1", "eu", session.Broken)

@@ -22,6 +22,9 @@ const (
 	verifyPeriod = 5 * time.Minute
 	trialShare   = 1 * perPercent
 	trialCalls   = 5
+	// stillServing is how long a successful call outweighs stable's lack of eligible
+	// endpoints, which may only have lost their heartbeats.
+	stillServing = 4 * time.Second
 )
 
 // outcomes holds a variant's failed or abandoned calls per second, newest first.
@@ -147,7 +150,8 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	stable := outcomesAfter(&stableWindow, s.record.GetVerifyAfterUnix())
 	f := &s.evidence.fleet
 	// A later rollout's canary takes over by itself while stable has no endpoint.
-	f.stableDown = current.evidence.fleet.stableDown && (!current.state.Phase.Live() || current.evidence.Endpoints == 0)
+	f.stableDown = current.evidence.fleet.stableDown && (!current.state.Phase.Live() || current.evidence.Endpoints == 0) &&
+		!outcomesAfter(&stableWindow, max(s.record.GetVerifyAfterUnix(), s.now.Add(-stillServing).Unix())).serving(1)
 	f.stableBroken = !current.evidence.fleet.stableDown && (stable.failing() || stable.farWorseThan(outcomesAfter(&canaryWindow, 0)))
 	switch {
 	case s.now.Sub(fromMS(s.record.GetEndedMs())) > verifyPeriod,
