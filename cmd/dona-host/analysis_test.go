@@ -177,7 +177,7 @@ func TestProviderMisbehaves(t *testing.T) {
 			judged(p, j)
 			c := roll(t, p, &donav1.StartRolloutRequest{Steps: []uint32{10, 30, 60, 80, 100}, StepSeconds: 1, MaxErrorPercent: 100, MinRequests: 1,
 				Analysis: []*donav1.AnalysisQuery{j.query(t)}})
-			until(t, "a first measurement", func() bool { return measured(c.status()).GetVerdict() == donav1.Verdict_VERDICT_PASS })
+			until(t, "the first step to pass", func() bool { return c.status().GetRollout().GetStepIndex() >= 1 })
 			if got := *j.token.Load(); got != secret {
 				t.Errorf("the endpoint was asked with %q, want the secret of the plugin's environment", got)
 			}
