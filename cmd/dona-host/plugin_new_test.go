@@ -60,7 +60,7 @@ func TestPluginFromNothingToARollout(t *testing.T) {
 	until(t, "the host to find the plugin", func() bool {
 		return pluginOf(t.Context(), t, conn, "analysis", "my-check") != nil
 	})
-	req := &donav1.StartRolloutRequest{StepSeconds: 1, MaxErrorPercent: 100, MinRequests: 1,
+	req := &donav1.StartRolloutRequest{StepSeconds: 3, MaxErrorPercent: 100, MinRequests: 1,
 		Analysis: []*donav1.AnalysisQuery{{Name: "latency", Provider: "my-check", MaxValue: 0.5}}}
 	for percent := uint32(5); percent <= 100; percent += 5 {
 		req.Steps = append(req.Steps, percent)

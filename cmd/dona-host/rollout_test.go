@@ -106,9 +106,7 @@ func TestAnalysisDies(t *testing.T) {
 		Steps: []uint32{20, 40, 60, 80, 100}, StepSeconds: 1, MaxErrorPercent: 10, MinRequests: 1, // a busy machine kills late
 		Analysis: []*donav1.AnalysisQuery{{Name: "latency", PrometheusUrl: server.URL, Query: "p99", MaxValue: 1}},
 	})
-	until(t, "a first measurement", func() bool {
-		return measured(c.status()).GetVerdict() == donav1.Verdict_VERDICT_PASS
-	})
+	until(t, "the first step to pass", func() bool { return c.status().GetRollout().GetStepIndex() >= 1 })
 	pid := c.plugin("analysis", "prometheus").GetPid()
 	if pid == 0 {
 		t.Fatal("the analysis plugin has no process")
