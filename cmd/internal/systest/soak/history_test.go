@@ -157,8 +157,10 @@ func (h *history) restarted(name string) {
 
 func (h *history) starved(s span) {
 	defer h.lock()()
+	if !h.down(observer, span{s.start - 5*time.Second, s.start}) {
+		h.note("observer: the machine is starved of CPU")
+	}
 	h.outages[observer] = append(h.outages[observer], s)
-	h.note("observer: starved of CPU for %s", (s.end - s.start).Round(time.Millisecond))
 }
 
 func (h *history) starvedRecently() bool {

@@ -13,6 +13,7 @@ const (
 	availability = "Availability"
 	safety       = "Safety"
 	recovery     = "Recovery"
+	noVerdict    = "No verdict"
 )
 
 // canaryDeadline is how long a caller may keep using a canary that fails every

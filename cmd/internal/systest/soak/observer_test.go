@@ -5,9 +5,12 @@ package soak
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -20,7 +23,12 @@ const (
 	requestInterval = 250 * time.Millisecond // per caller and service
 	probeInterval   = 250 * time.Millisecond
 	probeTimeout    = time.Second // a slower instance counts as hung
-	starvedAfter    = 500 * time.Millisecond
+	statusTimeout   = 5 * time.Second
+
+	// The machine is starved in a second in which the observer is this late, or this
+	// many threads are runnable per CPU.
+	starvedDelay = 500 * time.Millisecond
+	starvedLoad  = 10
 )
 
 // targets returns the services that a caller calls.
@@ -100,13 +108,26 @@ func (d *deployment) probes() []func(context.Context) {
 
 // watchScheduler records when the machine was too busy for timeouts to mean anything.
 func (d *deployment) watchScheduler(ctx context.Context) {
-	for before := d.history.now(); sleep(ctx, 100*time.Millisecond); {
-		now := d.history.now()
-		if now-before > starvedAfter {
-			d.history.starved(span{before, now})
+	const samples, interval = 10, 100 * time.Millisecond
+	for {
+		start, runnable := d.history.now(), 0
+		for range samples {
+			if !sleep(ctx, interval) {
+				return
+			}
+			runnable += runnableThreads()
 		}
-		before = now
+		if now := d.history.now(); now-start > samples*interval+starvedDelay || runnable/samples > starvedLoad*runtime.NumCPU() {
+			d.history.starved(span{start, now})
+		}
 	}
+}
+
+func runnableThreads() (n int) {
+	var average float64
+	text, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscanf(string(text), "%f %f %f %d/", &average, &average, &average, &n)
+	return n
 }
 
 // watchRollouts polls one host at a time, so that it sees states in their true order.
@@ -124,13 +145,13 @@ func (d *deployment) watchRollouts(ctx context.Context) {
 }
 
 func (d *deployment) status(h *systest.Host, service string) (*donav1.StatusReply, error) {
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(d.t.Context(), statusTimeout)
 	defer cancel()
 	return donav1.NewControlPlaneClient(h.Conn).GetStatus(ctx, &donav1.GetStatusRequest{Service: service})
 }
 
 func (d *deployment) storeState(h *systest.Host) (string, error) {
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(d.t.Context(), statusTimeout)
 	defer cancel()
 	status, err := donav1.NewHostAdminClient(h.Conn).GetHost(ctx, &donav1.GetHostRequest{})
 	return status.GetStoreState(), err

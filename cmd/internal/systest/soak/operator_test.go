@@ -102,8 +102,7 @@ func (d *deployment) recoverStore() {
 			return
 		case d.unhealed.Load() > 1 || alone == 0:
 			alone = d.history.now()
-		case d.history.elapsed(alone) > systest.Patience:
-			d.history.violate(recovery, fmt.Sprint("the operator could not recover the store: ", err))
+		case d.overdue(alone, fmt.Sprint("recovering the store: ", err)):
 			return
 		case ready+foreign == 0 && !offline && d.history.elapsed(alone) > 5*time.Second:
 			d.adoptOffline()
@@ -141,7 +140,10 @@ func (d *deployment) adoptOffline() {
 
 func (d *deployment) restoreConfiguration() error {
 	for _, service := range services {
-		_, _ = d.Dona("rollout abort " + service) // a restored rollout resumes; if this fails, so does setting weights
+		// An older copy can contain a live or a promoted rollout. Both start over.
+		if _, err := d.Dona("rollout rollback " + service); err != nil && !strings.Contains(err.Error(), "no rollout") {
+			d.history.event("operator: %v", err)
+		}
 	}
 	if err := d.configure(map[string]string{"shop": "bad=0", "web": "old=0"}); err != nil {
 		return err

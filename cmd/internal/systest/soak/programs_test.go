@@ -10,11 +10,10 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 
+	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
@@ -44,13 +43,13 @@ func serveApp(args []string) error {
 // serveSDKClient calls the service in each request's Host header through the SDK.
 func serveSDKClient(args []string) error {
 	address, identityDir, cacheDir := args[0], args[1], args[2]
-	signal.Ignore(syscall.SIGPIPE) // a library cannot decide this for its application
+	stderr := logqueue.Stderr(os.Stderr) // the SDK uses whatever logger its application has
 	source, err := svidfile.Open(identityDir, svidfile.Options{})
 	if err != nil {
 		return err
 	}
 	client, err := dona.Dial(context.Background(), os.Getenv("DONA_HOST"), dona.WithIdentity(source),
-		dona.WithCacheDir(cacheDir), dona.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil))))
+		dona.WithCacheDir(cacheDir), dona.WithLogger(slog.New(slog.NewTextHandler(stderr, nil))))
 	if err != nil {
 		return err
 	}

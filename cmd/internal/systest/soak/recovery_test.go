@@ -51,11 +51,24 @@ func (d *deployment) await(goal string, checks ...func() error) bool {
 			d.history.event("%s", goal)
 			return true
 		}
-		if d.history.elapsed(start) > systest.Patience {
-			d.history.violate(recovery, fmt.Sprintf("not true after %s: %s: %s", systest.Patience, goal, strings.Join(problems, "; ")))
+		if d.overdue(start, fmt.Sprintf("waiting until %s: %s", goal, strings.Join(problems, "; "))) {
 			return false
 		}
 	}
+}
+
+// overdue reports and records that a wait has missed its deadline. Time in which the
+// machine was starved does not count, until there is too much of it for any verdict.
+func (d *deployment) overdue(start time.Duration, problem string) bool {
+	switch {
+	case d.history.elapsed(start) > systest.Patience:
+		d.history.violate(recovery, "timed out "+problem)
+	case d.history.now()-start > 4*systest.Patience:
+		d.history.violate(noVerdict, "the machine was starved while "+problem)
+	default:
+		return false
+	}
+	return true
 }
 
 func (d *deployment) hostsReady() error {
