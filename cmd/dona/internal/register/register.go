@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"sync"
 	"syscall"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -144,9 +145,15 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 	}
 }
 
+// permanent reports whether retrying cannot help. An expired certificate will be renewed.
 func permanent(err error) bool {
-	code := status.Code(err)
-	return code == codes.InvalidArgument || code == codes.PermissionDenied || code == codes.Unauthenticated
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.PermissionDenied:
+		return true
+	case codes.Unauthenticated:
+		return !strings.Contains(err.Error(), "reconnect")
+	}
+	return false
 }
 
 // setFailed registers on first use, so a crash during startup is also reported.
