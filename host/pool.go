@@ -32,6 +32,12 @@ func (h *Host) openPool(actions store.Store, probes *probes) error {
 	h.supply = supply.New(h.pool, supply.Options{
 		Resolver: secret.NewResolver(h.config.PoolSecrets, os.LookupEnv), Key: key,
 		Sources: source.Options{Dir: h.config.PoolLists}, Logger: h.log.Named("supply"),
+		Generation: func() uint64 {
+			if adoption := h.store.Info().Adoption; adoption != nil {
+				return adoption.Generation
+			}
+			return 0
+		},
 	})
 	if file := h.config.PoolTokens; file != "" {
 		h.extractTokens, err = rest.OpenTokens(file, func(err error) {

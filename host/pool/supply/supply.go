@@ -45,6 +45,9 @@ type Options struct {
 	Every    time.Duration  // between two looks at the configuration; 0 = 1 s
 	Secrets  time.Duration  // between two reads of secrets; 0 = 10 s
 	Logger   hclog.Logger
+
+	// Generation rises when the store has lost data, which may include listed proxies. Optional.
+	Generation func() uint64
 }
 
 // Supplier supplies a pool. It is safe for concurrent use.
@@ -82,6 +85,9 @@ type held struct {
 func New(p Pool, o Options) *Supplier {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
+	}
+	if o.Generation == nil {
+		o.Generation = func() uint64 { return 0 }
 	}
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, full: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
@@ -143,8 +149,13 @@ func (s *Supplier) Run(ctx context.Context) error {
 	look := time.NewTicker(s.o.Every)
 	defer look.Stop()
 	var resolved time.Time
+	generation := s.o.Generation()
 	for {
-		changed := s.follow(ctx, keeper)
+		latest := s.o.Generation() // before the configuration is read
+		changed, read := s.follow(ctx, keeper)
+		if read && latest > generation && s.relist() {
+			generation, changed = latest, true
+		}
 		if now := time.Now(); changed || now.Sub(resolved) >= s.o.Secrets {
 			s.resolve(ctx)
 			resolved = now
@@ -163,12 +174,12 @@ func (s *Supplier) Run(ctx context.Context) error {
 	}
 }
 
-// follow takes the configuration in force, and reports whether it is another one.
-func (s *Supplier) follow(ctx context.Context, keeper *source.Keeper) (changed bool) {
+// follow loads the published configuration, and reports whether it changed and could be read.
+func (s *Supplier) follow(ctx context.Context, keeper *source.Keeper) (changed, read bool) {
 	c, err := s.pool.InForce(ctx)
 	if err != nil {
 		s.complain(ctx, "read the configuration", err)
-		return false
+		return false, false
 	}
 	s.mu.Lock()
 	changed = c != s.config
@@ -180,7 +191,22 @@ func (s *Supplier) follow(ctx context.Context, keeper *source.Keeper) (changed b
 	if changed && c != nil {
 		keeper.Keep(c)
 	}
-	return changed
+	return changed, true
+}
+
+// relist makes the list of every upstream due again. It returns false if no configuration
+// is published yet.
+func (s *Supplier) relist() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.config == nil {
+		return false
+	}
+	clear(s.synced)
+	for _, u := range s.config.Upstreams {
+		s.failed[u.Name] = true
+	}
+	return true
 }
 
 // forget drops what belongs to nothing of a configuration. The lock is held.
