@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -15,12 +14,13 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
 	client "github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // runningAddress returns the gRPC address of the host that runs on dataDir, or "".
 func runningAddress(dataDir string) string {
 	var announced struct{ GRPC string }
-	text, err := os.ReadFile(filepath.Join(dataDir, "host.json"))
+	text, err := textfile.ReadRaw(filepath.Join(dataDir, "host.json"))
 	if err != nil || json.Unmarshal(text, &announced) != nil {
 		return ""
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // keyDir is the directory of a host's authorities: each is one file with its
@@ -50,7 +51,7 @@ func (d keyDir) load() (map[string]*CA, error) {
 		if err := datadir.CheckFile(name); err != nil {
 			return nil, err
 		}
-		text, err := os.ReadFile(name)
+		text, err := textfile.ReadRaw(name)
 		if err != nil {
 			return nil, err
 		}

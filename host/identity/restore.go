@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Each host keeps a copy of the CA record and of the revocation list in its data
@@ -93,7 +93,7 @@ func (i *Issuer) readOrRestore(ctx context.Context, known *statev1.Authorities) 
 func (i *Issuer) cachedAuthorities(keys map[string]*CA) *statev1.Authorities {
 	file := filepath.Join(i.o.DataDir, authoritiesCache)
 	cached := new(statev1.Authorities)
-	data, err := os.ReadFile(file)
+	data, err := textfile.ReadRaw(file)
 	if err == nil {
 		err = proto.Unmarshal(data, cached)
 	}
