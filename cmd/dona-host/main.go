@@ -54,6 +54,9 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	if len(args) > 0 && args[0] == "adopt" {
 		return adopt(args[1:], environ, stdout, stderr)
 	}
+	if len(args) == 2 && args[0] == restoreCommand {
+		return restoreBackup(args[1], environ, os.Stdin, stdout, stderr)
+	}
 	file, given, done, code := parse(flag.NewFlagSet("dona-host", flag.ContinueOnError), args, environ, stdout, stderr)
 	if done {
 		return code

@@ -73,7 +73,7 @@ accepts connections, stop one and run "dona-host adopt" on its machine.
 				}
 				return a.answer(h, func() []string {
 					return slices.Concat([]string{"adopted the store with its current contents",
-						"warning: repeat every identity and token revocation that is newer than this data",
+						"warning: repeat every token revocation that is newer than this data",
 						"clients get no updates until you restore the configuration and run dona store release"},
 						a.style().Findings(nil, h.GetWarnings()), []string{""}, a.style().Host(h))
 				})

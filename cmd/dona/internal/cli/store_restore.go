@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/internal/restore"
 )
 
 func (a *app) storeRestoreCommand() *cobra.Command {
@@ -24,6 +26,7 @@ so that no version is reused and clients accept the restored state as newer.
 With --config, the host's configuration file and environment variables select the store
 and the data directory. If the store is Redis, it must have no data for this cluster, so
 restore before you start a host on it. Hosts do not use an interrupted restore; repeat it.
+This needs dona-host next to dona or on PATH.
 
   dona store restore backup.db --config /var/lib/dona/dona.yaml
 
@@ -38,21 +41,21 @@ segments to the data directory and changes nothing else.`,
 			if dir != "" && config != "" {
 				return usage("--data-dir and --config are mutually exclusive")
 			}
-			var got backupContents
+			var got restore.Result
 			if err := a.busy(saying("restoring "+args[0]), func() (err error) {
 				got, err = restoreOffline(cmd.Context(), args[0], dir, config)
 				return err
 			}); err != nil {
 				return err
 			}
-			dir := got.dataDir
+			dir := got.DataDir
 			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
 			if !got.Archive {
 				archive = "this backup does not include the audit archive; copy segments/ separately"
 			}
 			var lines []string
 			if got.Store {
-				lines = append(lines, fmt.Sprintf("restored %s into %s", args[0], cmp.Or(got.redis, filepath.Join(dir, "store.db"))))
+				lines = append(lines, fmt.Sprintf("restored %s into %s", args[0], cmp.Or(got.Redis, filepath.Join(dir, "store.db"))))
 			}
 			lines = append(lines, archive)
 			for _, key := range []string{"ca", "attestation.key"} {
@@ -64,23 +67,13 @@ segments to the data directory and changes nothing else.`,
 				lines = append(lines, "start the host once its keys are in place")
 			}
 			object := map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles}
-			if got.Store && got.redis != "" {
-				object["store"] = got.redis
+			if got.Store && got.Redis != "" {
+				object["store"] = got.Redis
 			}
-			return a.completed("restore", got.findings, object, lines...)
+			return a.completed("restore", findings{Problems: got.Problems, Warnings: got.Warnings}, object, lines...)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
 	cmd.Flags().StringVar(&config, "config", "", "configuration file of the stopped host; required for Redis")
 	return cmd
-}
-
-// backupContents extends embedded.BackupInfo, which does not build on Windows.
-type backupContents struct {
-	Store, Archive bool
-	ArchiveFiles   int
-	findings
-
-	dataDir string
-	redis   string // its URL; empty for an embedded store
 }

@@ -3,22 +3,24 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"slices"
-	"time"
+	"strings"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/poolserve"
+	"github.com/dodona-project/dodona/cmd/internal/restore"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/fsck"
-	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
-	"github.com/dodona-project/dodona/host/store/redis"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -26,7 +28,7 @@ import (
 func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.CheckStoreReply, error) {
 	var r fsck.Report
 	var found audit.Findings
-	checkArchive := func(s store.Store) (audit.Findings, error) { return checkArchiveDir(ctx, s, dir) }
+	checkArchive := func(s store.Store) (audit.Findings, error) { return restore.CheckArchive(ctx, s, dir) }
 	look := func(s store.Store) (err error) {
 		if r, err = fsck.Run(ctx, s, trustDomain); err == nil {
 			found, err = checkArchive(s)
@@ -56,10 +58,6 @@ func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.C
 	return reply, nil
 }
 
-func checkArchiveDir(ctx context.Context, s store.Store, dir string) (audit.Findings, error) {
-	return audit.CheckFiles(ctx, s, audit.ArchiveFiles(dir), func(name string) (io.ReadCloser, error) { return os.DirFS(dir).Open(name) })
-}
-
 func checkArchiveBackup(ctx context.Context, s store.Store, files map[string]*io.SectionReader) (audit.Findings, error) {
 	if files == nil {
 		return audit.Findings{Warnings: []string{"this file does not include the audit archive"}}, nil
@@ -74,66 +72,48 @@ func checkArchiveBackup(ctx context.Context, s store.Store, files map[string]*io
 
 // restoreOffline restores into the embedded store in dir, or into the store that a host's
 // configuration file specifies.
-func restoreOffline(ctx context.Context, file, dir, configFile string) (got backupContents, err error) {
-	restore := func(r io.Reader) (embedded.BackupInfo, error) { return embedded.RestoreBackup(dir, r) }
-	read := func(fn func(store.Store) error) error { return embedded.ReadDir(dir, fn) }
+func restoreOffline(ctx context.Context, file, dir, configFile string) (restore.Result, error) {
+	backup, err := os.Open(file)
+	if err != nil {
+		return restore.Result{}, usage("cannot read FILE: %v", err)
+	}
+	defer func() { _ = backup.Close() }()
 	if configFile != "" {
-		c, err := config.Load(configFile, os.Environ(), nil)
-		if err != nil {
-			return got, configuration("--config: %v", err)
-		}
-		if dir = c.DataDir; c.Store != "embedded" {
-			got.redis = c.Store
-			o := redis.Options{Target: c.Redis, Replicas: c.RedisReplicas, Dir: dir, CallTimeout: 30 * time.Second}
-			restore = func(r io.Reader) (embedded.BackupInfo, error) { return redis.RestoreBackup(ctx, o, r) }
-			read = func(fn func(store.Store) error) error { return readRedis(ctx, o, fn) }
-		}
+		return restoreWithHost(ctx, backup, configFile)
 	}
-	f, err := os.Open(file)
+	result, err := restore.Embedded(dir).Restore(ctx, backup)
 	if err != nil {
-		return got, usage("cannot read FILE: %v", err)
+		return result, storeFailed("restore", err)
 	}
-	defer func() { _ = f.Close() }()
-	info, err := restore(f)
-	if err != nil {
-		return got, storeFailed("restore", err)
-	}
-	var found audit.Findings
-	if info.Store {
-		err = read(func(s store.Store) (err error) {
-			if info.Archive {
-				found, err = checkArchiveDir(ctx, s, dir)
-			}
-			found.Warnings = append(found.Warnings, rollout.RestoreWarnings(ctx, s)...)
-			return err
-		})
-	} else {
-		found, err = checkArchiveDir(ctx, nil, dir)
-	}
-	if errors.Is(err, store.ErrForeign) {
-		found.Warnings = append(found.Warnings, "hosts have used this Redis before, so they report a foreign store until you run dona store adopt")
-	} else if err != nil {
-		found.Problems = append(found.Problems, "cannot check the restored data: "+err.Error())
-	}
-	got.Store, got.Archive, got.ArchiveFiles, got.findings, got.dataDir = info.Store, info.Archive, info.ArchiveFiles, findings(found), dir
-	return got, nil
+	return result, nil
 }
 
-// readRedis opens a Redis store without recording that in the host's data directory.
-func readRedis(ctx context.Context, o redis.Options, fn func(store.Store) error) (err error) {
-	if o.Dir, err = os.MkdirTemp(o.Dir, ".restore"); err != nil {
-		return err
-	}
-	defer os.RemoveAll(o.Dir)
-	s, err := redis.Open(ctx, o)
+// restoreWithHost has dona-host read its own configuration and load the backup.
+func restoreWithHost(ctx context.Context, backup *os.File, configFile string) (result restore.Result, err error) {
+	program, err := poolserve.FindProgram("dona-host")
 	if err != nil {
-		return err
+		return result, failed("STORE", "restore: %v", err)
 	}
-	defer s.Close()
-	if _, err := s.LogNames(ctx); err != nil { // reports a foreign store
-		return err
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, program, "__restore", configFile)
+	cmd.Stdin, cmd.Stderr = backup, &stderr
+	output, err := cmd.Output()
+	if err == nil {
+		err = json.Unmarshal(output, &result)
 	}
-	return fn(s)
+	if err == nil {
+		return result, nil
+	}
+	problem := cmp.Or(strings.TrimSpace(stderr.String()), err.Error())
+	switch cmd.ProcessState.ExitCode() {
+	case ExitUsage:
+		return result, failed("STORE", "restore: %s is too old for --config; upgrade it", program)
+	case ExitConfig:
+		return result, configuration("--config: %s", problem)
+	case ExitRefused:
+		return result, &failure{code: ExitRefused, kind: "REFUSED", msg: "restore: " + problem}
+	}
+	return result, failed("STORE", "restore: %s", problem)
 }
 
 func compactOffline(dir string) (before, after int64, err error) {

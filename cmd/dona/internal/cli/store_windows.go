@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"github.com/dodona-project/dodona/cmd/internal/restore"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -12,8 +13,8 @@ func checkOffline(context.Context, string, string, string) (*donav1.CheckStoreRe
 	return nil, errNoHosts
 }
 
-func restoreOffline(context.Context, string, string, string) (backupContents, error) {
-	return backupContents{}, errNoHosts
+func restoreOffline(context.Context, string, string, string) (restore.Result, error) {
+	return restore.Result{}, errNoHosts
 }
 
 func compactOffline(string) (before, after int64, err error) { return 0, 0, errNoHosts }

@@ -146,17 +146,25 @@ func (r *runner) publish(ctx context.Context, pool controlplanev1.PoolAdminClien
 	})
 }
 
-// start prefers the program beside this executable, which is of the same version.
-func (r *runner) start(program string, args, environ []string, onLine func(string)) error {
+// FindProgram returns the path of another Dodona program. It prefers the one beside this
+// executable, which is of the same version.
+func FindProgram(name string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return err
+		return "", err
 	}
-	path, err := exec.LookPath(filepath.Join(filepath.Dir(self), program))
-	if err != nil {
-		if path, err = exec.LookPath(program); err != nil {
-			return fmt.Errorf(`%s is not next to dona or on PATH; run "make build" or "go install ./cmd/..."`, program)
+	for _, candidate := range []string{filepath.Join(filepath.Dir(self), name), name} {
+		if path, err := exec.LookPath(candidate); err == nil {
+			return path, nil
 		}
+	}
+	return "", fmt.Errorf(`%s is not next to dona or on PATH; run "make build" or "go install ./cmd/..."`, name)
+}
+
+func (r *runner) start(program string, args, environ []string, onLine func(string)) error {
+	path, err := FindProgram(program)
+	if err != nil {
+		return err
 	}
 	child, err := r.spawner.Start(program, path, args, environ, &lineWriter{onLine: onLine})
 	if err == nil {
