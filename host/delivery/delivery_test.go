@@ -240,6 +240,13 @@ func TestBlueGreen(t *testing.T) {
 	if w.weights() != "v2=100 v1=0" {
 		t.Errorf("the weights are %s", w.weights())
 	}
+	w.view(func(tx store.ReadTx) error {
+		weights, _, err := w.plane.Weights(tx, svc)
+		if err == nil && (weights.Weights[0].Standby || !weights.Weights[1].Standby) {
+			t.Errorf("only v1 must be on standby, got %v", weights)
+		}
+		return err
+	})
 	// And back.
 	_, err := w.d.Start(w.ctx, "local:dev", deployment(r, blueGreen))
 	refused(t, "it serves already", err, refusal.Precondition, "strategy")

@@ -28,6 +28,11 @@ type Snapshot struct {
 	fresh     int // encoded bytes that no earlier snapshot holds
 	damage    []string
 	degraded  string // how last-resort routing is in use; empty if it is not
+
+	// watched replaces this snapshot for watchers while only unhealthy or terminating
+	// endpoints are left. It lists them as eligible, for clients that ignore LastResort.
+	// Status shows their real state.
+	watched *Snapshot
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -79,6 +84,9 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 		return nil, err
 	}
 	next.seal()
+	if next.watched != nil {
+		next.watched.seal()
+	}
 	return next, nil
 }
 
@@ -234,6 +242,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 	if err != nil {
 		return nil, err
 	}
+	next = cmp.Or(next.watched, next)
 	config := next.Config
 	return &snapshot.Built{
 		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: next, Weight: next.weight(), Damage: next.damage,

@@ -62,7 +62,8 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if len(r.Endpoints)+len(r.Variants) == 0 {
 		return nil
 	}
-	if c.LastResort = r; !equalWeights(configured.Weights, c.Weights) {
+	watched := cmp.Or(s.watched, s).Config
+	if c.LastResort, watched.LastResort = r, r; !equalWeights(configured.Weights, watched.Weights) {
 		r.Weights = configured.Weights
 	}
 	return nil
@@ -151,23 +152,36 @@ func (s *Snapshot) fallBack(r *donav1.LastResort) string {
 	if moved, serves := moveWeights(c, r.Variants); serves {
 		return cmp.Or(note, moved)
 	}
-	unhealthy := 0
-	s.endpoints = slices.Clone(s.endpoints)
-	for _, e := range r.Endpoints {
-		if e.Cause == donav1.LastResortEndpoint_CAUSE_SILENT {
-			continue
-		}
-		unhealthy++
+	unhealthy := slices.DeleteFunc(slices.Clone(r.Endpoints), func(e *donav1.LastResortEndpoint) bool {
+		return e.Cause == donav1.LastResortEndpoint_CAUSE_SILENT
+	})
+	if len(unhealthy) > 0 {
+		s.watched = s.withListed(unhealthy)
+		moveWeights(s.watched.Config, r.Variants)
+	}
+	return fmt.Sprintf("no endpoint is eligible; the last resort is %d unhealthy or terminating and %d silent", len(unhealthy), len(r.Endpoints)-len(unhealthy))
+}
+
+// withListed returns an unsealed copy of a snapshot in which the given endpoints are eligible.
+func (s *Snapshot) withListed(extra []*donav1.LastResortEndpoint) *Snapshot {
+	next, c := *s, s.Config
+	next.endpoints = slices.Clone(s.endpoints)
+	for _, e := range extra {
 		listed := &item[*donav1.Endpoint]{id: e.Endpoint.Id, message: e.Endpoint, hash: digest.EndpointItem(e.Endpoint)}
-		if at, found := findEndpoint(s.endpoints, listed.id); found {
-			s.endpoints[at] = listed
+		if at, found := findEndpoint(next.endpoints, listed.id); found {
+			next.endpoints[at] = listed
 		} else {
-			s.endpoints = slices.Insert(s.endpoints, at, listed)
+			next.endpoints = slices.Insert(next.endpoints, at, listed)
 		}
 	}
-	c.Endpoints = messages(s.endpoints)
-	moveWeights(c, r.Variants)
-	return fmt.Sprintf("no endpoint is eligible; the last resort is %d unhealthy or terminating and %d silent", unhealthy, len(r.Endpoints)-unhealthy)
+	next.Config = &donav1.ConfigSnapshot{
+		Service: c.Service, Version: c.Version, Form: c.Form, Endpoints: messages(next.endpoints), Flags: c.Flags,
+		Residency: c.Residency, Plan: c.Plan, QuarantinedVariants: c.QuarantinedVariants,
+	}
+	for _, w := range c.Weights {
+		next.Config.Weights = append(next.Config.Weights, proto.CloneOf(w))
+	}
+	return &next
 }
 
 // moveWeights gives all traffic to a standby variant or one of others, unless the split

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -122,26 +123,33 @@ func TestLastResort(t *testing.T) {
 	} {
 		t.Run(c.steps, func(t *testing.T) {
 			w := newWorld(t)
-			var built *service.Snapshot
+			source := w.plane.Source()
+			build := func(previous *snapshot.Built) (next *snapshot.Built, config *donav1.ConfigSnapshot) {
+				w.view(func(tx store.ReadTx) (err error) { next, err = source.Build(tx, "web", previous); return err })
+				return next, proto.CloneOf(next.Full.(*donav1.ConfigSnapshot))
+			}
+			var built *snapshot.Built
 			var client *mirror.Snapshot
 			for step := range strings.SplitSeq(c.steps, ", ") {
 				w.act(step)
-				next := w.build(built)
+				next, full := build(built)
 				var err error
 				if client == nil {
-					client, err = mirror.Full(proto.CloneOf(next.Config))
-				} else if next != built {
-					client, err = client.Apply(proto.CloneOf(service.Delta(built, next)))
+					client, err = mirror.Full(full)
+				} else if next.Version != built.Version {
+					delta, _ := source.Delta(built, next)
+					client, err = client.Apply(proto.CloneOf(delta.(*donav1.ConfigSnapshot)))
 				}
 				must(t, err)
-				if built = next; !proto.Equal(client.Config(), w.build(nil).Config) {
-					t.Fatalf("after %s, deltas give %v, want %v", step, client.Config(), w.build(nil).Config)
+				built = next
+				if _, want := build(nil); !proto.Equal(client.Config(), want) {
+					t.Fatalf("after %s, deltas give %v, want %v", step, client.Config(), want)
 				}
 			}
-			if got := picked(t, built.Config); got != c.current {
-				t.Errorf("a current client picks %q, want %q", got, c.current)
+			if got, explained := picked(t, client.Config()), picked(t, w.build(nil).Config); got != c.current || explained != got {
+				t.Errorf("a current client picks %q and explain %q, want %q", got, explained, c.current)
 			}
-			released := proto.CloneOf(built.Config)
+			released := proto.CloneOf(client.Config())
 			released.LastResort = nil
 			if _, err := mirror.Full(released); err != nil {
 				t.Error(err)

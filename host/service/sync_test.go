@@ -76,7 +76,7 @@ func TestSyncedEndpointsHaveOneOwner(t *testing.T) {
 func TestOnlyAFailedPodCountsAsACrash(t *testing.T) {
 	w := newWorld(t)
 	a, b := pod("a"), pod("b")
-	w.sync("k", nil, a, b, pod("c"), pod("d")) // d keeps the others from being a last resort
+	w.sync("k", nil, a, b, pod("c"))
 	if err := w.store.Update(t.Context(), store.Soft, func(tx store.Tx) error {
 		return w.plane.PutWeights(tx, "web", []*donav1.VariantWeight{{Variant: "v2", Weight: 100}}, "rollout")
 	}); err != nil {
@@ -85,10 +85,10 @@ func TestOnlyAFailedPodCountsAsACrash(t *testing.T) {
 	a.Draining, b.Failed = true, true
 	for range 2 { // a retry changes nothing
 		w.sync("k", []string{"c"}, a, b)
-		w.expectSynced("a=0 b=0 d=100 crash:b")
+		w.expectSynced("a=0 b=0 crash:b")
 	}
 	w.sync("k", []string{"a"}, pod("b"))
-	w.expectSynced("b=100 d=100 crash:b")
+	w.expectSynced("b=100 crash:b")
 }
 
 func TestSilentSourceRaisesAnAlarmWhileItHasEndpoints(t *testing.T) {
