@@ -113,6 +113,7 @@ func (d *deployment) apply(f fault) {
 	var all sync.WaitGroup
 	for _, target := range f.targets {
 		all.Go(func() {
+			defer d.history.outage(faultOn + target)()
 			if err := actions[f.action](injection{d, f, target, d.processes[target]}); err != nil {
 				d.t.Errorf("the harness could not apply %s: %v", f, err)
 			}

@@ -18,6 +18,7 @@ import (
 const (
 	storeData = "store data" // from its loss until the operator has recovered
 	observer  = "observer"   // while starved of CPU
+	faultOn   = "fault on "  // followed by the target of any fault
 )
 
 const forever = time.Duration(1<<63 - 1)

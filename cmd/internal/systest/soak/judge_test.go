@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -16,9 +17,16 @@ const (
 	noVerdict    = "No verdict"
 )
 
-// canaryDeadline is how long a caller may keep using a canary that fails every
-// request. Without a host, a caller needs up to 10 s to notice that it is alone.
-const canaryDeadline = 15 * time.Second
+const (
+	// canaryDeadline is how long a caller may keep using a canary that fails every
+	// request. Without a host, a caller needs up to 10 s to notice that it is alone.
+	canaryDeadline = 15 * time.Second
+
+	// A caller must use a recovered instance this long after the instance's own fault,
+	// or after a fault between the two. Reconnect backoff reaches 30 s.
+	discoveryDeadline = 10 * time.Second
+	reconnectDeadline = 40 * time.Second
+)
 
 // exceptions are the failed requests that no design could avoid although an instance
 // can serve. The availability guide lists the same ones.
@@ -38,13 +46,20 @@ var exceptions = []struct {
 		})
 	}},
 	{"the caller had not learned of a recovered instance", func(h *history, r request) bool {
-		return !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) && h.known(i, r) })
+		return !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) && (h.used(i, r) || !h.newsDelayed(i, r)) })
 	}},
 	{"a bad canary had not been detected yet", func(h *history, r request) bool {
 		return h.instance(r.body).variant == "bad" && !h.canaryOverdue(r)
 	}},
 	{"a gateway with exclusive proxies fails closed", func(h *history, r request) bool {
-		return h.exclusive && r.caller == "gateway" && r.status == http.StatusServiceUnavailable && r.end > h.began+snapshotValidity/2
+		var expired time.Duration // the last response that reported it
+		for _, other := range h.requests {
+			if other.start <= r.start && strings.Contains(other.body, "no valid snapshot") {
+				expired = other.start
+			}
+		}
+		served := func(other request) bool { return other.status == http.StatusOK }
+		return h.exclusive && r.caller == "gateway" && r.status == http.StatusServiceUnavailable && !h.any(r.caller, span{expired, r.start}, served)
 	}},
 }
 
@@ -108,7 +123,7 @@ func (h *history) excuse(r request) string {
 // canServe reports whether an instance was permitted for a request and responded to
 // the observer before, during and after it.
 func (h *history) canServe(i instance, r request) bool {
-	permitted := i.variant == "v1" || i.variant == "good" && allOK(around(h.goodHasWeight, r.span))
+	permitted := i.variant == "v1" || i.variant == "good" && allOK(around(h.goodHasWeight, span{r.start - upstreamTimeout, r.end}))
 	return i.service == r.service && i.region == "eu" && permitted && h.serves(i, r.span)
 }
 
@@ -123,9 +138,22 @@ func (h *history) stableServes(s span) bool {
 	})
 }
 
-// known reports whether the caller has used an instance since that last failed. The
-// recovery checks limit how long this may take. A gateway keeps nothing across a restart.
-func (h *history) known(i instance, r request) bool {
+// newsDelayed reports whether a current or recent fault can have kept the caller from
+// learning that an instance serves.
+func (h *history) newsDelayed(i instance, r request) bool {
+	recently := func(target string, d time.Duration) bool { return h.down(faultOn+target, span{r.start - d, r.end}) }
+	between := []string{"redis", r.caller, r.caller + "-agent"}
+	for _, host := range hostNames {
+		between = append(between, host, host+">redis", r.caller+">"+host, i.name+">"+host)
+	}
+	return recently(i.name, discoveryDeadline) || recently("callers>"+i.name, discoveryDeadline) ||
+		slices.ContainsFunc(between, func(target string) bool { return recently(target, reconnectDeadline) }) ||
+		h.down(observer, span{r.start - discoveryDeadline, r.end})
+}
+
+// used reports whether the caller has used an instance since that last failed. A
+// gateway keeps nothing across a restart.
+func (h *history) used(i instance, r request) bool {
 	var since time.Duration
 	for _, p := range h.probes[i.name] {
 		if !p.ok && p.start > h.began && p.end < r.start {

@@ -88,17 +88,21 @@ func (d *deployment) driveGoodRollout(ctx context.Context) {
 func (d *deployment) recoverStore() {
 	d.operating.Lock()
 	defer d.operating.Unlock()
-	var restored, offline bool
+	var restored, released, offline bool
 	var alone time.Duration // since when this is the only fault
 	for ; ; time.Sleep(500 * time.Millisecond) {
 		ready, foreign, err := d.adoptIfForeign()
 		restored = restored && foreign == 0
 		if !restored && ready > 0 && foreign == 0 {
 			err = d.restoreConfiguration()
-			restored = err == nil
+			restored, released = err == nil, false
+		}
+		if restored && !released {
+			err = d.release()
+			released = err == nil
 		}
 		switch {
-		case restored && ready == len(d.Hosts):
+		case restored && released && ready == len(d.Hosts):
 			return
 		case d.unhealed.Load() > 1 || alone == 0:
 			alone = d.history.now()
@@ -148,11 +152,23 @@ func (d *deployment) restoreConfiguration() error {
 	if err := d.configure(map[string]string{"shop": "bad=0", "web": "old=0"}); err != nil {
 		return err
 	}
-	if help, _ := d.Dona("store --help"); strings.Contains(string(help), "release") { // older releases hold nothing back
-		if _, err := d.Dona("store release --reason soak"); err != nil {
-			return err
-		}
-	}
 	d.history.event("operator: configuration restored")
 	return nil
+}
+
+// release releases the store once the proxies have passed their first checks.
+func (d *deployment) release() error {
+	if help, _ := d.Dona("store --help"); !strings.Contains(string(help), "release") {
+		return nil // older releases hold nothing back
+	}
+	list, err := d.Dona("pool proxies")
+	if err != nil {
+		return err
+	}
+	if strings.Count(string(list), "AVAILABLE") != len(upstreams) {
+		return fmt.Errorf("not every proxy is available: %s", list)
+	}
+	_, err = d.Dona("store release --reason soak")
+	d.history.event("operator: release; error: %v", err)
+	return err
 }

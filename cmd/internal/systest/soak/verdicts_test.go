@@ -41,6 +41,7 @@ func (h *history) hang(from, to time.Duration, names ...string) {
 				h.probes[name][i].ok, h.probes[name][i].hung = false, true
 			}
 		}
+		h.outages[faultOn+name] = []span{{from, to}}
 	}
 }
 
@@ -67,8 +68,17 @@ func TestVerdicts(t *testing.T) {
 			h.respond(10*second, 11*second, 503, "")
 		}, "Availability"},
 		"recovered instance not yet used": {func(h *history) {
-			h.hang(10*second, 11*second, "shop-1")
+			h.hang(10*second, 11*second, "shop-1", "shop-2")
 			h.respond(10*second, 15*second, 503, "")
+		}, ""},
+		"recovered instance never used": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-1", "shop-2")
+			h.respond(10*second, 30*second, 503, "")
+		}, "Availability"},
+		"recovered instance hidden by a partition": {func(h *history) {
+			h.hang(10*second, 11*second, "shop-1", "shop-2")
+			h.outages[faultOn+"proxy>host-a"] = []span{{10 * second, 20 * second}}
+			h.respond(10*second, 30*second, 503, "")
 		}, ""},
 		"recovered instance used and then lost": {func(h *history) {
 			h.hang(10*second, 11*second, "shop-1")
