@@ -118,7 +118,7 @@ func (i *Issuer) pruneIssued(tx store.Tx) error {
 		return err
 	}
 	for _, e := range oldest {
-		if int64(e.Score) > i.o.Wall().Add(-time.Hour).UnixMilli() {
+		if int64(e.Score) > i.o.Wall().Add(-max(time.Hour, i.o.RenewGrace)).UnixMilli() {
 			break
 		}
 		if err := tx.Delete(issuedPrefix + e.Member); err != nil {

@@ -113,7 +113,7 @@ func (i *Issuer) Activate(ctx context.Context, actor string) (Authorities, error
 }
 
 // ActivateWhenTrusted is Activate, but fails until the CA has been in the bundle for one
-// SVID lifetime, by when every workload has renewed.
+// SVID lifetime, and while an identity that missed it can still use the grace period.
 func (i *Issuer) ActivateWhenTrusted(ctx context.Context, actor string) (Authorities, error) {
 	return i.activate(ctx, actor, i.o.TTL)
 }
@@ -143,6 +143,16 @@ func (i *Issuer) activate(ctx context.Context, actor string, wait time.Duration)
 		if until := time.UnixMilli(next.GetSinceMs()).Add(wait); wait > 0 && tx.Now().Before(until) && !sameRoot(next, was) {
 			return refusal.New(refusal.Precondition, "workloads may not trust CA %s until %s; activate it after that, or use --force, which locks out every client that has not renewed since it was prepared",
 				next.GetKeyId(), until.Add(time.Second).UTC().Format(time.RFC3339))
+		}
+		if wait > 0 && !sameRoot(next, was) {
+			offline, err := i.offlineSince(tx, time.UnixMilli(next.GetSinceMs()))
+			if err != nil {
+				return err
+			}
+			if len(offline) > 0 {
+				return refusal.New(refusal.Precondition, "identities that have not renewed since CA %s was prepared would be locked out: %s; let them renew, revoke them, or use --force",
+					next.GetKeyId(), strings.Join(offline[:min(len(offline), 8)], ", "))
+			}
 		}
 		now := tx.Now().UnixMilli()
 		next.State, next.SinceMs = active, now

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -23,4 +24,31 @@ func TestActivationWaitsOneLifetime(t *testing.T) {
 		status, err := i.ActivateWhenTrusted(t.Context(), admin)
 		return err == nil && status.Active == prepared.Prepared
 	})
+}
+
+func TestActivationNamesIdentitiesThatMissedTheBundle(t *testing.T) {
+	o := options(t, memory(t))
+	o.RenewGrace = 24 * time.Hour
+	setClock := withClock(&o)
+	i := open(t, o)
+	enroll(t, i, identity.TokenRequest{Service: "running"})
+	token, err := i.CreateToken(t.Context(), admin, identity.TokenRequest{Service: "offline"})
+	fatal(t, err)
+	o.TTL, o.MinTTL = time.Second, time.Millisecond
+	i = open(t, o)
+	_, err = i.WithToken(t.Context(), token.Text, identity.Request{CSR: plain(t)})
+	fatal(t, err)
+	_, err = i.Prepare(t.Context(), admin)
+	fatal(t, err)
+
+	waitFor(t, "the offline identity to be named", func() bool {
+		_, err := i.ActivateWhenTrusted(t.Context(), admin)
+		if err == nil || strings.Contains(err.Error(), "running") {
+			t.Fatalf("activation returned %v", err)
+		}
+		return strings.Contains(err.Error(), "svc/offline")
+	})
+	setClock(o.RenewGrace + time.Minute)
+	_, err = i.ActivateWhenTrusted(t.Context(), admin)
+	fatal(t, err)
 }
