@@ -91,9 +91,12 @@ func TestGracePeriodExcludesRevokedAndMappedAdmins(t *testing.T) {
 	s.run(`dona-host init h; echo 'identities: [{id: spiffe://dona.local/svc/ops, role: admin}]' >roles; echo "identity.roles_file: $PWD/roles" >>h/dona.yaml`, 0, "")
 	s.start()
 	s.enroll("ops", "--service ops")
+	s.enroll("late", "--service late")
 	s.enroll("web", "--service web")
 	s.awaitExpiry("web")
 	s.run("dona svid revoke svc/web", 0, "")
+	s.run("dona svid renew --identity late", 0, "svc/late, valid until")
+	s.run("dona svid renew --identity web", exitConfig, "is revoked")
 	s.run("dona svid agent --socket sock --out web", 1, "is revoked")
 	s.run("dona svid agent --socket sock --out ops", 1, "only workloads, workers and checkers")
 

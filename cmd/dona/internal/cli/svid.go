@@ -186,7 +186,8 @@ func (a *app) svidRenewCommand() *cobra.Command {
 		Use:   "renew --identity DIR",
 		Short: "Renew an SVID and update its trust bundle",
 		Long: `Renew the SVID in the --identity or DONA_IDENTITY directory and update its trust bundle.
-No token is required while the current SVID is valid. During CA rotation, every operator
+No token is required while the current SVID is valid or, except for admins, within the
+host's identity.renew_grace. During CA rotation, every operator
 must run this before the new CA is activated.`,
 		Args: positional(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -198,13 +199,13 @@ must run this before the new CA is activated.`,
 			if err != nil {
 				return err
 			}
-			files, err := svidfile.Open(dir, svidfile.Options{})
-			if err != nil {
-				return configuration("cannot load the client certificate: %v", err)
-			}
-			defer func() { _ = files.Close() }()
 			ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 			defer cancel()
+			files, err := svidfile.Open(dir, svidfile.Options{})
+			if err != nil {
+				return a.renewExpired(ctx, hosts, dir, err)
+			}
+			defer func() { _ = files.Close() }()
 			s, err := identity.Renew(ctx, hosts, files)
 			if err != nil {
 				return noSVID(hosts, err)
@@ -215,6 +216,27 @@ must run this before the new CA is activated.`,
 			return a.tellSVID(s, "dir", dir)
 		},
 	}
+}
+
+// renewExpired uses the grace period for an identity that failed to load with loadErr.
+func (a *app) renewExpired(ctx context.Context, hosts, dir string, loadErr error) error {
+	files, err := svidfile.Open(dir, svidfile.Options{AllowExpired: true})
+	if err == nil {
+		defer func() { _ = files.Close() }()
+	}
+	if err != nil || strings.HasPrefix(files.ID().Path(), "/admin/") {
+		return configuration("cannot load the client certificate: %v", loadErr)
+	}
+	rotating, err := identity.NewRotating(ctx, identity.Config{Hosts: hosts, Bootstrap: a.getenv("DONA_BOOTSTRAP"), Dir: dir})
+	if err != nil {
+		return configuration("%v; it could not be renewed: %s", loadErr, oneLine(err))
+	}
+	rotating.Close()
+	s, _ := rotating.Current()
+	if err := identity.Save(dir, s); err != nil { // NewRotating only logs a failed write
+		return failed("OUTPUT", "cannot write the SVID: %v", err)
+	}
+	return a.tellSVID(s, "dir", dir)
 }
 
 // tellSVID says what was got and where it is.
