@@ -10,9 +10,9 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"strings"
 	"sync"
 	"syscall"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
