@@ -78,12 +78,12 @@ func (c *census) serving() (ids []string) {
 }
 
 // outageGrace tells workers which upstreams they may use after their snapshot has expired.
-func (p *published) outageGrace() *controlplanev1.OutageGrace {
-	grace := p.config.Allocation.OutageGrace
+func (have *published) outageGrace() *controlplanev1.OutageGrace {
+	grace := have.config.Allocation.OutageGrace
 	if grace == 0 {
 		return nil
 	}
-	return &controlplanev1.OutageGrace{Duration: durationpb.New(grace), SharedUpstreams: slices.Sorted(maps.Keys(p.shared))}
+	return &controlplanev1.OutageGrace{Duration: durationpb.New(grace), SharedUpstreams: slices.Sorted(maps.Keys(have.shared))}
 }
 
 // usable reports whether a worker may send requests through a proxy.
