@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -46,6 +47,9 @@ func TestSoak(t *testing.T) {
 		return
 	}
 	dir := systest.Programs(t)
+	// The relays of all seeds run in this process. With one thread per CPU, it would
+	// get too small a share of a busy machine and delay every store call.
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
 	for i := range *runs {
 		s := newScenario(*firstSeed + i)
 		t.Run(fmt.Sprint(s.seed), func(t *testing.T) {
@@ -66,7 +70,11 @@ func run(t *testing.T, dir string, s scenario) {
 	defer stopProbes()
 	stopTraffic := d.background(d.traffic()...)
 	defer stopTraffic()
-	systest.Eventually(t, d.warmedUp)
+	if !d.await("the deployment was ready for the first fault", d.warmedUp) {
+		stopTraffic()
+		stopProbes()
+		t.Fatal(d.history.violations[0].guarantee, ": ", d.history.violations[0].text)
+	}
 
 	d.history.begin()
 	stopOperator := d.background(d.supervise, d.writeFlags, d.driveBadRollout, d.driveGoodRollout)
