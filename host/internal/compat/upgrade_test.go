@@ -4,6 +4,7 @@ package compat
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -78,6 +79,12 @@ func upgrade(d *deployment, stop func()) {
 	}
 	d.startHost(current)
 	d.dona("store check")
+	eventually(t, func() error { // a plugin's configuration is redacted until the plugin has started
+		if policy := d.dona("policy get checkout"); strings.Contains(string(policy), "***") {
+			return fmt.Errorf("the policy is redacted: %s", policy)
+		}
+		return nil
+	})
 
 	// The released CLI does not print fields that were added since.
 	d.cli = released
