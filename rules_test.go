@@ -34,7 +34,6 @@ var walls = []struct {
 	{from: "sdk", to: "plugins", why: "plugin authors and applications need no host side of the boundary"},
 	{from: "", to: "github.com/envoyproxy", except: []string{"host/api", "host/internal/xds"}, why: "the xDS types add megabytes to a program"},
 	{from: "", to: "google.golang.org/grpc/xds", why: "the xDS client adds megabytes to a program"},
-	{from: "cmd/dona/internal/cli", to: "host/config", why: "it links the Redis client, which adds megabytes to every proxy"},
 	{from: "builtin", to: "host", why: "a built-in knows what any plugin knows"},
 	{from: "plugins", to: "host", why: "the boundary serves the host and does not know it"},
 	{from: "", to: "builtin", except: []string{"cmd", "host", "builtin"}, why: "only programs choose what is built in"},
@@ -131,6 +130,12 @@ func TestWalls(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestCLIDoesNotLinkRedis(t *testing.T) {
+	if strings.Contains(output(t, "go", "list", "-deps", "./cmd/dona"), "github.com/redis/") {
+		t.Error("dona depends on the Redis client, which adds megabytes to every proxy and registered application")
 	}
 }
 

@@ -1,4 +1,4 @@
-package dodona
+package startup_test
 
 import (
 	"os"
@@ -12,7 +12,7 @@ import (
 // A Go program exits with status 2 on a panic or fatal error. Restart=on-failure would
 // also leave a program down after SIGPIPE or SIGHUP, which systemd treats as clean exits.
 func TestUnitsRestartAfterACrash(t *testing.T) {
-	units, err := filepath.Glob("examples/deploy/systemd/*.service")
+	units, err := filepath.Glob("../../../examples/deploy/systemd/*.service")
 	if err != nil || len(units) == 0 {
 		t.Fatalf("no units: %v", err)
 	}
