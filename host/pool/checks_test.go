@@ -431,7 +431,8 @@ func TestBrake(t *testing.T) {
 			if n := c.states(); n[ownership.Unhealthy] != 0 || n[ownership.Available] != 5 {
 				t.Fatalf("within three intervals: %v", n)
 			}
-			if alarms := c.brokers[0].Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], "10 of 10 started failing ") {
+			if alarms := c.brokers[0].Alarms(); len(alarms) != 2 || !strings.Contains(alarms[0], "10 of 10 started failing ") ||
+				!strings.Contains(alarms[1], "dc:egress: 5 checks are persistently inconclusive") {
 				t.Errorf("alarms are %q", alarms)
 			}
 			resp, err := c.p.Availability(c.ctx)
