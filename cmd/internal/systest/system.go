@@ -5,6 +5,7 @@ package systest
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -20,24 +21,6 @@ import (
 // Patience limits waits that only a broken program exhausts. It is three times
 // the longest reconnect backoff.
 const Patience = 90 * time.Second
-
-// Programs returns the directory of the programs under test: $SYSTEST_BIN, or a
-// new build of the working tree.
-func Programs(t testing.TB) string {
-	t.Helper()
-	if dir := os.Getenv("SYSTEST_BIN"); dir != "" {
-		if !filepath.IsAbs(dir) {
-			t.Fatalf("SYSTEST_BIN must be an absolute path, got %q", dir)
-		}
-		return dir
-	}
-	dir := t.TempDir()
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", dir+"/", "github.com/dodona-project/dodona/cmd/...")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return dir
-}
 
 // Tool returns the path of a program on PATH, or skips the test.
 func Tool(t testing.TB, name string) string {
@@ -136,4 +119,16 @@ func Eventually(t testing.TB, check func() error) {
 		}
 		time.Sleep(wait)
 	}
+}
+
+// Until polls until ok returns true, and fails the test after Patience. what
+// completes the message "waiting for".
+func Until(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	Eventually(t, func() error {
+		if ok() {
+			return nil
+		}
+		return errors.New("still waiting for " + what)
+	})
 }

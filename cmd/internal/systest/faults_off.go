@@ -1,0 +1,6 @@
+//go:build !faults
+
+package systest
+
+// Faults reports whether tests and programs are built with the faults tag.
+const Faults = false
