@@ -177,7 +177,7 @@ cross: ## type-check for Linux on ARM, macOS and Windows
 	$(TYPECHECK) darwin arm64 ./...
 	$(TYPECHECK) windows amd64 ./sdk/... ./cmd/dona
 
-UI      := sdk/shared/console/web
+UI      := host/console
 UI_DEPS := $(UI)/node_modules/.package-lock.json
 
 .PHONY: ui

@@ -1,5 +1,5 @@
 // Package console serves the web console's static files, for the host and for "dona ui".
-// The source is in web/, and "make ui" builds it into dist/.
+// The source is in host/console, and "make ui" builds it into dist/.
 package console
 
 import (

@@ -13,7 +13,7 @@ import (
 // TestConsole runs the browser tests, which start their own host and share one Chromium.
 func TestConsole(t *testing.T) {
 	s := newSandbox(t, "chromium", "node")
-	web, err := filepath.Abs("../../../../sdk/shared/console/web")
+	web, err := filepath.Abs("../../../../host/console")
 	s.must(err)
 	if _, err := os.Stat(filepath.Join(web, "node_modules/playwright-core")); err != nil {
 		t.Skip("missing tool: playwright-core")

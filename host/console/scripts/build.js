@@ -1,10 +1,10 @@
-// Builds ../dist, which Go embeds. With --check, fails if it is out of date instead.
+// Builds the files that Go embeds. With --check, fails if they are out of date instead.
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
-const dist = "../dist";
+const dist = "../../sdk/shared/console/dist";
 const maxScriptBytes = 200_000;
 
 const { outputFiles } = await build({

@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import protobuf from "protobufjs";
 
-const protoDir = "../../../../proto";
+const protoDir = "../../proto";
 const root = new protobuf.Root();
 root.resolvePath = (_, file) => `${protoDir}/${file}`;
 const files = readdirSync(protoDir, { recursive: true }).filter((file) => file.endsWith(".proto"));
@@ -40,7 +40,7 @@ function declare(type) {
 
 const paths = {};
 const signatures = [];
-for (const path of readFileSync("../methods.txt", "utf8").trim().split(/\s+/)) {
+for (const path of readFileSync("../../sdk/shared/console/methods.txt", "utf8").trim().split(/\s+/)) {
   const [, service, name] = path.split("/");
   const method = root.lookupService(service).methods[name];
   const reply = declare(method.resolvedResponseType) + (method.responseStream ? "[]" : "");
