@@ -4,20 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/dodona-project/dodona/host/loopback"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -29,17 +19,11 @@ const (
 	checkJitter    = checkEvery / 5
 	checkLate      = time.Second // that a check may come later than the longest wait
 	checkedFor     = 75 * time.Second
-	clockTicks     = 100 // of /proc, a second
 )
 
 // checkerJob has a checker check many proxies for a host, each program a process, and
 // then kills some of the proxies.
 func checkerJob() (rows []row, err error) {
-	dir, err := os.MkdirTemp("", "dona-bench-*")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = os.RemoveAll(dir) }()
 	crowd, err := proxytest.NewCrowd(77, checkedProxies)
 	if err != nil {
 		return nil, err
@@ -48,8 +32,12 @@ func checkerJob() (rows []row, err error) {
 	for i := range deadProxies {
 		crowd.Kill(i * 10)
 	}
-	c := &checkup{dir: dir, crowd: crowd}
-	defer c.end()
+	s, err := newStage()
+	defer s.end()
+	if err != nil {
+		return nil, err
+	}
+	c := &checkup{stage: s, crowd: crowd}
 	if err := c.start(); err != nil {
 		return nil, err
 	}
@@ -62,128 +50,59 @@ func checkerJob() (rows []row, err error) {
 
 // checkup is a host and a checker that are processes, and the proxies that they check.
 type checkup struct {
-	dir           string
-	crowd         *proxytest.Crowd
-	host, checker *exec.Cmd
-	http          string
-	pools         controlplanev1.PoolAdminClient
-	close         func()
-}
-
-func (c *checkup) end() {
-	for _, p := range []*exec.Cmd{c.checker, c.host} {
-		if p != nil {
-			_ = p.Process.Signal(os.Interrupt)
-			_ = p.Wait()
-		}
-	}
-	if c.close != nil {
-		c.close()
-	}
+	*stage
+	crowd      *proxytest.Crowd
+	checkerPID int
 }
 
 // start builds both programs and runs them, and publishes the proxies.
-func (c *checkup) start() error {
-	build := exec.Command("go", "build", "-o", c.dir, "./cmd/dona-host", "./cmd/proxy-checker")
-	build.Dir = filepath.Join("..", "..")
-	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build: %w: %s", err, out)
-	}
-	var ports [2]string
-	for i := range ports {
-		var err error
-		if ports[i], err = loopback.Free(); err != nil {
-			return err
-		}
-	}
-	c.http = ports[1]
-	settings := filepath.Join(c.dir, "checker.yaml")
-	if err := os.WriteFile(settings, []byte("controlPlane: {tls: {mode: disabled}}\nplugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n"), 0o600); err != nil {
+func (c *checkup) start() (err error) {
+	if err := build(c.dir, "./cmd/dona-host", "./cmd/proxy-checker"); err != nil {
 		return err
 	}
-	var err error
-	if c.host, err = c.run("dona-host", "--dev", "--data-dir", filepath.Join(c.dir, "data"), "--grpc-listen", ports[0], "--http-listen", c.http,
-		"--check-interval", checkEvery.String()); err != nil {
+	if err := c.startHost("--check-interval", checkEvery.String()); err != nil {
 		return err
 	}
-	conn, err := grpc.NewClient(ports[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return err
-	}
-	c.close = func() { _ = conn.Close() }
-	c.pools = controlplanev1.NewPoolAdminClient(conn)
-	if err := c.until("the host to answer", time.Minute, func(ctx context.Context) (bool, error) {
-		_, err := c.pools.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
-		return err == nil, nil
-	}); err != nil {
-		return err
-	}
-	if _, err := c.pools.PublishConfig(context.Background(), &controlplanev1.PublishConfigRequest{Yaml: fmt.Sprintf(`
+	c.checkerPID, err = c.startChecker(fmt.Sprintf(`
 cluster: {id: bench}
 upstreams:
   - {name: dc, protocol: http, allowAddresses: [loopback], source: {type: static, proxies: [%s]}, check: {maxInFlight: 128}}
 routings:
   - {name: all, upstreams: [{name: dc}]}
-`, strings.Join(c.crowd.Addresses(), ", "))}); err != nil {
-		return err
-	}
-	c.checker, err = c.run("proxy-checker", "-control-plane", ports[0], "-checker-id", "bench", "-instance-id", "bench-1", "-config", settings, "-max-in-flight", "256")
+`, strings.Join(c.crowd.Addresses(), ", ")), "-max-in-flight", "256")
 	return err
 }
 
-func (c *checkup) run(program string, args ...string) (*exec.Cmd, error) {
-	cmd := exec.Command(filepath.Join(c.dir, program), args...)
-	log, err := os.Create(filepath.Join(c.dir, program+".log"))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = log.Close() }()
-	cmd.Stderr = log
-	return cmd, cmd.Start()
-}
-
-func (c *checkup) until(what string, limit time.Duration, is func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	for {
-		ok, err := is(ctx)
-		if ok || err != nil {
+// await polls the number of proxies in each state until done accepts them.
+func (c *checkup) await(what string, done func(available, unhealthy int) bool) error {
+	return retry(5*time.Minute, 100*time.Millisecond, func(ctx context.Context) error {
+		resp, err := c.pool.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
+		if err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("not within %v: %s", limit, what)
-		case <-time.After(100 * time.Millisecond):
+		var available, unhealthy int
+		for _, u := range resp.Upstreams {
+			available += int(u.ByState["AVAILABLE"])
+			unhealthy += int(u.ByState["UNHEALTHY"])
 		}
-	}
-}
-
-// counts is how many proxies are in each state.
-func (c *checkup) counts(ctx context.Context) (available, unhealthy int, err error) {
-	resp, err := c.pools.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
-	if err != nil {
-		return 0, 0, err
-	}
-	for _, u := range resp.Upstreams {
-		available += int(u.ByState["AVAILABLE"])
-		unhealthy += int(u.ByState["UNHEALTHY"])
-	}
-	return available, unhealthy, nil
+		if !done(available, unhealthy) {
+			return fmt.Errorf("was waiting for %s: %d available, %d unhealthy", what, available, unhealthy)
+		}
+		return nil
+	})
 }
 
 // measure waits until all is settled and then looks at what the proxies see.
 func (c *checkup) measure() ([]row, error) {
 	began := time.Now()
-	if err := c.until("all living proxies to be available", 5*time.Minute, func(ctx context.Context) (bool, error) {
-		available, _, err := c.counts(ctx)
-		return available == checkedProxies-deadProxies, err
+	if err := c.await("all living proxies to be available", func(available, _ int) bool {
+		return available == checkedProxies-deadProxies
 	}); err != nil {
 		return nil, err
 	}
 	first := time.Since(began)
-	if err := c.until("all dead proxies to be unhealthy", 5*time.Minute, func(ctx context.Context) (bool, error) {
-		_, unhealthy, err := c.counts(ctx)
-		return unhealthy == deadProxies, err
+	if err := c.await("all dead proxies to be unhealthy", func(_, unhealthy int) bool {
+		return unhealthy == deadProxies
 	}); err != nil {
 		return nil, err
 	}
@@ -191,11 +110,11 @@ func (c *checkup) measure() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	hostBefore, checkerBefore := treeCPU(c.host.Process.Pid), treeCPU(c.checker.Process.Pid)
+	hostBefore, checkerBefore := treeCPU(c.hostPID), treeCPU(c.checkerPID)
 	from := time.Now()
 	time.Sleep(checkedFor) // the measurement
 	took := time.Since(from)
-	host, checker := treeCPU(c.host.Process.Pid)-hostBefore, treeCPU(c.checker.Process.Pid)-checkerBefore
+	host, checker := treeCPU(c.hostPID)-hostBefore, treeCPU(c.checkerPID)-checkerBefore
 	var gaps []time.Duration
 	missed, doubled, checks := 0, 0, 0
 	for i := range checkedProxies {
@@ -239,7 +158,7 @@ func (c *checkup) measure() ([]row, error) {
 	return []row{
 		{work: "from publishing until all live proxies are available", ours: first.Seconds(), unit: "s"},
 		{work + ": the longest time between two checks", gaps[len(gaps)-1].Seconds(), most.Seconds(), "s", "the interval, its jitter and a second", 1, false, nil},
-		{work: "the same, p50", ours: gaps[len(gaps)/2].Seconds(), unit: "s"},
+		{work: "the median time between two checks", ours: gaps[len(gaps)/2].Seconds(), unit: "s"},
 		{work: "late or missed checks", ours: float64(missed), unit: ""},
 		{work: "early checks", ours: float64(doubled), unit: ""},
 		{work: "tasks leased over 0.5 s late, per thousand", ours: 1000 * (late - lateBefore) / (leased - leasedBefore), unit: ""},
@@ -255,12 +174,11 @@ func (c *checkup) kill() ([]row, error) {
 	}
 	began := time.Now()
 	var half time.Duration
-	if err := c.until("the killed proxies to be unhealthy", 5*time.Minute, func(ctx context.Context) (bool, error) {
-		available, unhealthy, err := c.counts(ctx)
+	if err := c.await("the killed proxies to be unhealthy", func(available, unhealthy int) bool {
 		if half == 0 && available <= checkedProxies-deadProxies*3/2 {
 			half = time.Since(began)
 		}
-		return unhealthy == 2*deadProxies, err
+		return unhealthy == 2*deadProxies
 	}); err != nil {
 		return nil, err
 	}
@@ -273,48 +191,11 @@ func (c *checkup) kill() ([]row, error) {
 // leases is how many tasks were leased, and how many of them late, as the host's metrics
 // have it.
 func (c *checkup) leases() (all, late float64, err error) {
-	resp, err := http.Get("http://" + c.http + "/metrics")
+	text, err := scrape(c.hostHTTP)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer func() { _ = resp.Body.Close() }()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return 0, 0, err
-	}
-	value := func(name string) (v float64) {
-		for line := range strings.Lines(string(text)) {
-			if number, ok := strings.CutPrefix(strings.TrimSpace(line), "dona_check_overdue_seconds_"+name+" "); ok {
-				v, err = strconv.ParseFloat(number, 64)
-				return v
-			}
-		}
-		err = fmt.Errorf("the host has no dona_check_overdue_seconds_%s", name)
-		return 0
-	}
-	all = value("count")
-	return all, all - value(`bucket{le="0.5"}`), err
-}
-
-// treeCPU is the user and system time of a process and of those that it started.
-func treeCPU(pid int) (sum time.Duration) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0
-	}
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-	for _, f := range fields[11:15] { // its own, and of children that ended
-		n, _ := strconv.ParseInt(f, 10, 64)
-		sum += time.Duration(n) * time.Second / clockTicks
-	}
-	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
-	for _, name := range tasks {
-		children, _ := os.ReadFile(name)
-		for _, child := range strings.Fields(string(children)) {
-			if n, err := strconv.Atoi(child); err == nil {
-				sum += treeCPU(n)
-			}
-		}
-	}
-	return sum
+	all, err1 := numberAfter(text, "dona_check_overdue_seconds_count ")
+	onTime, err2 := numberAfter(text, `dona_check_overdue_seconds_bucket{le="0.5"} `)
+	return all, all - onTime, errors.Join(err1, err2)
 }

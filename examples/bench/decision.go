@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -55,8 +54,7 @@ func decisionJob() ([]row, error) {
 	return append([]row{
 		{work: "100 endpoints", ours: m[0], peer: m[1], unit: "ns", what: grpcGo, limit: 1.5},
 		{work: "1000 endpoints", ours: m[2], peer: m[3], unit: "ns", what: grpcGo, limit: 1.5},
-		{work: "10000 endpoints", ours: m[4], unit: "ns"},
-		{work: "10,000 vs. 1,000 endpoints", ours: m[4], peer: m[2], unit: "ns", what: "1,000 endpoints", limit: 1.2},
+		{work: "10000 endpoints", ours: m[4], peer: m[2], unit: "ns", what: "Dodona at 1,000", limit: 1.2},
 	}, parallel...), err
 }
 
@@ -86,33 +84,46 @@ func parallelDecisions(decider func() func()) ([]row, error) {
 	return []row{{"1,000 endpoints, 2 goroutines", m[0], m[1], "/s", "1 goroutine", 1.6, true, nil}}, nil
 }
 
+// checkoutClient is an SDK client that receives a snapshot from a server in this process.
+type checkoutClient struct {
+	*dona.Client
+	service *dona.Service
+	address string // of the server
+	stop    func()
+}
+
+// dialCheckout serves a snapshot of n endpoints over gRPC and waits until a client has it.
+func dialCheckout(n int) (*checkoutClient, error) {
+	server := grpc.NewServer()
+	donav1.RegisterControlPlaneServer(server, &oneSnapshot{snapshot: snapshotOf(n)})
+	address, err := serve(server)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	client, err := dona.Dial(ctx, address, dona.WithoutCache())
+	if err != nil {
+		server.Stop()
+		return nil, err
+	}
+	c := &checkoutClient{client, client.Service("checkout"), address, func() { _ = client.Close(); server.Stop() }}
+	if err := c.service.Ready(ctx); err != nil {
+		c.stop()
+		return nil, err
+	}
+	return c, nil
+}
+
 // decider returns how a goroutine gets one whole decision of the SDK over a snapshot
 // of n endpoints: as an application makes it, fed by a host over gRPC.
 func decider(n int) (ops func() func(), stop func(), err error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	client, err := dialCheckout(n)
 	if err != nil {
 		return nil, nil, err
 	}
-	server := grpc.NewServer()
-	donav1.RegisterControlPlaneServer(server, &oneSnapshot{snapshot: snapshotOf(n)})
-	go func() { _ = server.Serve(listener) }()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	client, err := dona.Dial(ctx, listener.Addr().String(), dona.WithoutCache())
-	if err != nil {
-		server.Stop()
-		return nil, nil, err
-	}
-	stop = func() { _ = client.Close(); server.Stop() }
-	svc := client.Service("checkout")
-	if err := svc.Ready(ctx); err != nil {
-		stop()
-		return nil, nil, err
-	}
-	units := make([]string, 1024)
-	for i := range units {
-		units[i] = fmt.Sprintf("user-%d", i)
-	}
+	svc := client.service
+	units := newUnits()
 	attributes := []dona.Attribute{dona.String("country", "FR")}
 	background := context.Background()
 	return func() func() {
@@ -125,7 +136,16 @@ func decider(n int) (ops func() func(), stop func(), err error) {
 			}
 			pick.Done(dona.Outcome{Success: true, Latency: time.Millisecond, Code: "200"})
 		}
-	}, stop, nil
+	}, client.stop, nil
+}
+
+// newUnits returns the targeting keys that the jobs cycle through.
+func newUnits() []string {
+	units := make([]string, 1024)
+	for i := range units {
+		units[i] = fmt.Sprintf("user-%d", i)
+	}
+	return units
 }
 
 // snapshotOf has n endpoints of two variants in four regions, two of them

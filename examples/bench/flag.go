@@ -42,17 +42,14 @@ func flagJob() ([]row, error) {
 	}
 	return []row{
 		{"a rule and a bucket, 100 flags loaded", m[0], m[1], "ns", "GrowthBook, a rule and an experiment of 4", 0.1, false, nil},
-		{"the same", m[0], m[2], "ns", "OpenFeature in-memory provider, same logic", 0, false, nil},
+		{"a rule and a bucket, 100 flags loaded", m[0], m[2], "ns", "OpenFeature in-memory provider, same logic", 0, false, nil},
 		{"a value flag with a rule and a split of 4", m[3], m[1], "ns", "GrowthBook, the same flag", 0.1, false, nil},
 	}, nil
 }
 
 // units1024 are whom the flags are evaluated for, by turns.
 func units1024() (next func() string) {
-	units := make([]string, 1024)
-	for i := range units {
-		units[i] = fmt.Sprintf("user-%d", i)
-	}
+	units := newUnits()
 	n := 0
 	return func() string {
 		n++

@@ -28,7 +28,7 @@ var (
 	fleetDuration = flag.Duration("duration", 10*time.Minute, "fleet: length of the reports measurement; use whole minutes, the audit summary interval")
 	fleetSample   = flag.Duration("sample", time.Minute, "fleet: length of the other CPU measurements")
 	fleetWarmUp   = flag.Duration("warmup", slowStart, "fleet: wait before measuring; the default outlasts slow start")
-	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd and release 0.1.0")
+	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd")
 	fleetPerBatch = flag.Bool("audit-per-batch", false, "fleet: write audit entries for every report instead of summaries")
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")
 )

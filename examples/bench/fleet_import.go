@@ -99,7 +99,7 @@ func (f *importFigures) measure(s *site, store string, upstreams int, addresses 
 
 // startPool starts a host and a worker, with one proxy in each upstream.
 func (s *site) startPool(store string, upstreams int, proxy string) (controlplanev1.PoolAdminClient, error) {
-	if err := s.startHost(currentHost, store); err != nil {
+	if err := s.startHost(store); err != nil {
 		return nil, err
 	}
 	conn, err := s.dial("admin/bench")

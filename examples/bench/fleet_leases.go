@@ -63,7 +63,7 @@ func fleetLeases(store string) ([]row, string, error) {
 }
 
 func (f *leaseFigures) measure(s *site, store string) error {
-	if err := s.startHost(currentHost, store); err != nil {
+	if err := s.startHost(store); err != nil {
 		return err
 	}
 	owners, err := s.registerFleet(f.services)
@@ -125,7 +125,7 @@ func (f *leaseFigures) measure(s *site, store string) error {
 // follows it. Taking the minimum of many samples excludes periodic work.
 func reportLookups(services int) (lookups float64, err error) {
 	err = withSite(func(s *site) error {
-		if err := s.startHost(currentHost, "redis"); err != nil {
+		if err := s.startHost("redis"); err != nil {
 			return err
 		}
 		owner, err1 := s.client(serviceName(0))
@@ -138,10 +138,10 @@ func reportLookups(services int) (lookups float64, err error) {
 		}
 		lookups = math.Inf(1)
 		for range 40 {
-			before, err1 := s.redisInfo("keyspace_hits", "keyspace_misses")
+			before, err1 := redisInfo(s.ctx, s.redis, "keyspace_hits", "keyspace_misses")
 			err2 := report(s.ctx)
 			time.Sleep(120 * time.Millisecond) // longer than the planner's interval
-			after, err3 := s.redisInfo("keyspace_hits", "keyspace_misses")
+			after, err3 := redisInfo(s.ctx, s.redis, "keyspace_hits", "keyspace_misses")
 			if err := cmp.Or(err1, err2, err3); err != nil {
 				return err
 			}

@@ -70,8 +70,8 @@ func (s *site) setFlag(ctx context.Context, service, flag string) error {
 }
 
 // startServices starts a host with services that have endpoints, residency and three flags.
-func (s *site) startServices(build func() (string, error), store string, services int) error {
-	if err := s.startHost(build, store); err != nil {
+func (s *site) startServices(store string, services int) error {
+	if err := s.startHost(store); err != nil {
 		return err
 	}
 	if err := spread(services, 0, func(i int) error { return s.configure(serviceName(i), 3) }); err != nil {

@@ -29,7 +29,7 @@ func fleetOverload(store string) (rows []row, text string, err error) {
 				fill, text = nil, text+" A full store was not measured: mounting a small volume requires root."
 			}
 		}
-		if err := s.startServices(currentHost, store, services); err != nil {
+		if err := s.startServices(store, services); err != nil {
 			return err
 		}
 		busy, err1 := s.startCanary("canary-busy")
@@ -155,7 +155,7 @@ func (s *site) fillRedis() (free func() error, err error) {
 		return s.redis.ConfigSet(s.ctx, "maxmemory", strconv.Itoa(int(bytes))).Err()
 	}
 	return func() error { return limit(0) }, s.untilFull(func() error {
-		used, err := s.redisInfo("used_memory")
+		used, err := redisInfo(s.ctx, s.redis, "used_memory")
 		return cmp.Or(err, limit(0.8*used))
 	})
 }

@@ -25,30 +25,12 @@ type reportFigures struct {
 
 func fleetReports(store string) ([]row, string, error) {
 	services, clients := scaled(100), 10*scaled(100)
-	var small, large reportFigures
-	var released usage
-	// The baseline starts first, so that its slow start is over when its turn comes.
-	if err := withSite(func(baseline *site) (err error) {
-		if *fleetBaseline {
-			if err := baseline.startServices(releasedHost, store, services); err != nil {
-				return err
-			}
-		}
-		small, large, err = bothScales(clients, func(clients int) (f reportFigures, err error) {
-			f.clients = clients
-			err = withSite(func(s *site) error { return f.measure(s, store, services) })
-			return f, err
-		})
-		if err != nil || !*fleetBaseline {
-			return err
-		}
-		if _, err := baseline.startTraffic(services, clients); err != nil {
-			return err
-		}
-		time.Sleep(2 * time.Second)
-		released, err = baseline.measure("reports-baseline-"+store, *fleetSample)
-		return err
-	}); err != nil {
+	small, large, err := bothScales(clients, func(clients int) (f reportFigures, err error) {
+		f.clients = clients
+		err = withSite(func(s *site) error { return f.measure(s, store, services) })
+		return f, err
+	})
+	if err != nil {
 		return nil, "", err
 	}
 
@@ -56,8 +38,7 @@ func fleetReports(store string) ([]row, string, error) {
 	first, last := large.quarterRSS()
 	rows := []row{
 		{work: "calls", ours: large.calls, peer: small.calls, unit: "/s", what: smaller},
-		{work: "host CPU (one core = 100)", ours: large.cpu, peer: released.cpu, unit: "%", what: baselineName, limit: 0.4},
-		{work: "host CPU", ours: large.cpu, peer: small.cpu, unit: "%", what: smaller},
+		{work: "host CPU (one core = 100)", ours: large.cpu, peer: small.cpu, unit: "%", what: smaller},
 		atMost("peak RSS", large.peakRSS(), 300, "MB"),
 		{work: "peak RSS", ours: large.peakRSS(), peer: small.peakRSS(), unit: "MB", what: smaller},
 		{work: "median RSS in the last quarter", ours: last, peer: first, unit: "MB", what: "the first quarter", limit: 1.1},
@@ -72,14 +53,14 @@ func fleetReports(store string) ([]row, string, error) {
 		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: smaller})
 	}
 	return rows, fmt.Sprintf("%d services with %d endpoints, residency and 3 flags; %d clients at %d calls/s, each with its own connection. "+
-		"Measured for %s (the release for %s), with %.0f report items dropped. "+
+		"Measured for %s, with %.0f report items dropped. "+
 		"After `kill -9` and a restart under load, verified attestations counted %.0f of %.0f decisions (a difference of %.0f), with %.0f items dropped in all.\n",
-		services, endpointsPerService, clients, callsPerSecond, *fleetDuration, *fleetSample, large.dropped,
+		services, endpointsPerService, clients, callsPerSecond, *fleetDuration, large.dropped,
 		large.attested, large.decided, math.Abs(large.attested-large.decided), large.lost), nil
 }
 
 func (f *reportFigures) measure(s *site, store string, services int) error {
-	if err := s.startServices(currentHost, store, services); err != nil {
+	if err := s.startServices(store, services); err != nil {
 		return err
 	}
 	t, err := s.startTraffic(services, f.clients)

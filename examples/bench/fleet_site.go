@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -98,9 +96,18 @@ func (s *site) spawn(name string, command ...string) (*spawn.Child, error) {
 	return s.spawner.Start(command[0], command[0], command[1:], nil, log)
 }
 
+// buildFleetHost builds dona-host once for all sites and returns its path.
+var buildFleetHost = sync.OnceValues(func() (string, error) {
+	dir, err := filepath.Abs("../../.cache/bench")
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(dir, "dona-host"), build(dir, "-buildvcs=false", "./cmd/dona-host")
+})
+
 // startHost runs a host with default settings, except that it may probe loopback.
-func (s *site) startHost(build func() (string, error), store string) error {
-	program, err := build()
+func (s *site) startHost(store string) error {
+	program, err := buildFleetHost()
 	if err != nil {
 		return err
 	}
@@ -146,21 +153,6 @@ func (s *site) startRedis() (url string, err error) {
 	s.redis, s.redisPID = goredis.NewClient(&goredis.Options{Addr: address, Protocol: 2}), server.PID()
 	s.atClose(func() { _ = s.redis.Close() })
 	return "redis://" + address, retry(time.Minute, 50*time.Millisecond, func(ctx context.Context) error { return s.redis.Ping(ctx).Err() })
-}
-
-// redisInfo returns the sum of numeric INFO fields.
-func (s *site) redisInfo(fields ...string) (sum float64, err error) {
-	text, err := s.redis.Info(s.ctx).Result()
-	for line := range strings.Lines(text) {
-		if name, value, _ := strings.Cut(strings.TrimSpace(line), ":"); slices.Contains(fields, name) {
-			n, err := strconv.ParseFloat(value, 64)
-			if err != nil {
-				return 0, err
-			}
-			sum += n
-		}
-	}
-	return sum, err
 }
 
 // dial returns an mTLS connection with the identity of a SPIFFE path.

@@ -66,7 +66,7 @@ func (s *site) process() (seconds, rss float64, err error) {
 // storeSize returns Redis's memory or the disk space of store.db, which is sparse, in MB.
 func (s *site) storeSize() (float64, error) {
 	if s.redis != nil {
-		used, err := s.redisInfo("used_memory")
+		used, err := redisInfo(s.ctx, s.redis, "used_memory")
 		return used / 1e6, err
 	}
 	info, err := os.Stat(s.path("data/store.db"))

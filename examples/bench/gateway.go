@@ -23,7 +23,10 @@ const (
 // in front of the same upstream proxies.
 func gatewayJob() (rows []row, text string, err error) {
 	s, err := newStage()
-	defer func() { s.end() }()
+	defer s.end()
+	if err == nil {
+		err = s.startGateways()
+	}
 	if err != nil {
 		return nil, "", err
 	}
@@ -46,7 +49,7 @@ type figures struct{ cpu, rate, p50, p99 float64 }
 // loadRows measures three kinds of work.
 func (s *stage) loadRows() (rows []row, text string, err error) {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d concurrent clients, unthrottled:\n\n| work | proxy | CPU per operation | operations/s | p50 | p99 |\n|---|---|---|---|---|---|\n", gatewayClients)
+	fmt.Fprintf(&b, "%d concurrent clients, unthrottled:\n\n| work | proxy | operations/s | p50 | p99 |\n|---|---|---|---|---|\n", gatewayClients)
 	for _, work := range []struct {
 		do, name string
 		peer     int // that the goal is of
@@ -60,7 +63,7 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 		all := make([][4][]float64, len(s.proxies))
 		for range repeats {
 			for i, p := range s.proxies {
-				f, err := s.turn(p, work.do, 0, gatewayTurn)
+				f, err := s.turn(p, work.do, gatewayClients, 0, gatewayTurn)
 				if err != nil {
 					return nil, "", fmt.Errorf("%s, %s: %w", work.do, p.name, err)
 				}
@@ -72,7 +75,7 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 		var cpus []float64
 		for i, p := range s.proxies {
 			cpus = append(cpus, median(all[i][0]))
-			fmt.Fprintf(&b, "| %s | %s | %s µs | %s | %s ms | %s ms |\n", work.name, p.name, figure(cpus[i]), figure(median(all[i][1])), figure(median(all[i][2])), figure(median(all[i][3])))
+			fmt.Fprintf(&b, "| %s | %s | %s | %s ms | %s ms |\n", work.name, p.name, figure(median(all[i][1])), figure(median(all[i][2])), figure(median(all[i][3])))
 		}
 		for i := 1; i < len(s.proxies); i++ {
 			r := row{work: work.name, ours: cpus[0], peer: cpus[i], unit: "µs CPU", what: s.proxies[i].name}
@@ -88,8 +91,8 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 }
 
 // turn has the clients work through a proxy for a while.
-func (s *stage) turn(p *contender, do string, rate int, long time.Duration) (f figures, err error) {
-	if _, err := s.tell(order{Do: do, Proxy: p.address, Conns: gatewayClients}); err != nil {
+func (s *stage) turn(p *contender, do string, conns, rate int, long time.Duration) (f figures, err error) {
+	if _, err := s.tell(order{Do: do, Proxy: p.address, Conns: conns}); err != nil {
 		return f, err
 	}
 	before, err := cpuOf(p.pid)

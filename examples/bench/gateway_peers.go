@@ -103,7 +103,12 @@ client_idle_pconn_timeout 5 minutes
 
 // startReference starts this program as the reference.
 func (s *stage) startReference(address string) (pid int, stop func(), err error) {
-	r, err := startReaders(referenceEnv, address+" "+strings.Join(s.ups[:farProxies], " "))
+	return startPeer(referenceEnv, address+" "+strings.Join(s.ups[:farProxies], " "))
+}
+
+// startPeer starts another copy of this program as the proxy that env selects.
+func startPeer(env, args string) (pid int, stop func(), err error) {
+	r, err := startReaders(env, args)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -5,18 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -30,8 +25,8 @@ const (
 	stopLimit  = 10 * time.Second
 )
 
-// stage is everything that runs while gateways are measured: the far process and that of
-// the clients, a control plane with a checker, and the proxies beside each other.
+// stage holds the processes of the gateway, proxy and checker jobs: a development host, the
+// load generator, the upstream proxies and the proxies under test.
 type stage struct {
 	dir     string
 	spawn   *spawn.Spawner
@@ -39,11 +34,13 @@ type stage struct {
 	ups     []string // addresses of the upstream proxies
 	clients *readers
 
-	conn    *grpc.ClientConn
-	pool    controlplanev1.PoolAdminClient
-	host    string // its address
-	metrics string // address of our gateway's
-	proxies []*contender
+	conn     *grpc.ClientConn
+	pool     controlplanev1.PoolAdminClient
+	host     string // its gRPC address
+	hostHTTP string
+	hostPID  int
+	metrics  string // address of our gateway's
+	proxies  []*contender
 }
 
 // contender is a proxy that is measured.
@@ -55,31 +52,35 @@ type contender struct {
 	stop    func()
 }
 
-// newStage starts everything. Whatever was started is ended by end, also after an error.
+// newStage returns an empty stage. Call end afterwards, even after an error.
 func newStage() (s *stage, err error) {
 	s = &stage{}
 	if s.dir, err = os.MkdirTemp("", "dona-bench-*"); err != nil {
 		return s, err
 	}
-	if err := os.Chmod(s.dir, 0o755); err != nil { // Squid is another user
-		return s, err
-	}
-	environ := spawn.Environ(os.Environ(), s.dir)
-	s.spawn = spawn.New(environ)
+	s.spawn = spawn.New(spawn.Environ(os.Environ(), s.dir))
 	s.endOnSignal()
+	return s, nil
+}
+
+// startGateways starts every process of the gateway job.
+func (s *stage) startGateways() (err error) {
+	if err := os.Chmod(s.dir, 0o755); err != nil { // Squid is another user
+		return err
+	}
 	if s.far, err = startReaders(farEnv, "1"); err != nil {
-		return s, err
+		return err
 	}
 	line, err := s.far.line()
 	if err != nil {
-		return s, err
+		return err
 	}
 	s.ups = strings.Fields(line)
 	if s.clients, err = startReaders(loadEnv, "1"); err != nil {
-		return s, err
+		return err
 	}
 	if err := s.startPlane(); err != nil {
-		return s, err
+		return err
 	}
 	s.proxies = []*contender{
 		{name: "Dodona", start: s.startOurs},
@@ -89,13 +90,13 @@ func newStage() (s *stage, err error) {
 	}
 	for _, p := range s.proxies {
 		if p.address, err = loopback.Free(); err != nil {
-			return s, err
+			return err
 		}
 		if err := s.begin(p); err != nil {
-			return s, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // endOnSignal ends what was started when this program is interrupted.
@@ -154,15 +155,10 @@ func (s *stage) halt(p *contender) {
 }
 
 func (s *stage) until(what string, is func() error) error {
-	for begin := time.Now(); ; time.Sleep(25 * time.Millisecond) {
-		err := is()
-		if err == nil {
-			return nil
-		}
-		if time.Since(begin) > startLimit {
-			return fmt.Errorf("was waiting for %s: %w", what, err)
-		}
+	if err := retry(startLimit, 25*time.Millisecond, func(context.Context) error { return is() }); err != nil {
+		return fmt.Errorf("was waiting for %s: %w", what, err)
 	}
+	return nil
 }
 
 // program starts a program whose output goes to a file of its own.
@@ -186,34 +182,45 @@ func (s *stage) file(name, text string) (string, error) {
 
 // startPlane builds our programs and starts a host, with a configuration that has the
 // upstream proxies, and a checker, without which none of them is used.
-func (s *stage) startPlane() (err error) {
-	build := exec.Command("go", "build", "-C", "../..", "-o", s.dir+"/", "./cmd/dona-host", "./cmd/proxy-gateway", "./cmd/proxy-checker")
-	if text, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("our programs are not built: %w\n%s", err, text)
-	}
-	if s.host, err = loopback.Free(); err != nil {
+func (s *stage) startPlane() error {
+	if err := build(s.dir, "./cmd/dona-host", "./cmd/proxy-gateway", "./cmd/proxy-checker"); err != nil {
 		return err
 	}
-	operators, err := loopback.Free()
-	if err != nil {
+	if err := s.startHost(); err != nil {
 		return err
 	}
-	if _, _, err = s.program("dona-host", s.dir+"/dona-host", "--dev", "--data-dir", s.dir+"/data", "--grpc-listen", s.host, "--http-listen", operators); err != nil {
-		return err
+	_, err := s.startChecker(s.document(1, 0))
+	return err
+}
+
+// startHost starts the dona-host in the stage's directory, with additional flags.
+func (s *stage) startHost(flags ...string) (err error) {
+	for _, address := range []*string{&s.host, &s.hostHTTP} {
+		if *address, err = loopback.Free(); err != nil {
+			return err
+		}
 	}
+	s.hostPID, _, err = s.program("dona-host", s.dir+"/dona-host",
+		append([]string{"--dev", "--data-dir", s.dir + "/data", "--grpc-listen", s.host, "--http-listen", s.hostHTTP}, flags...)...)
+	return err
+}
+
+// startChecker publishes a pool configuration and starts a checker, with additional flags.
+func (s *stage) startChecker(document string, flags ...string) (pid int, err error) {
 	if s.conn, err = grpc.NewClient(s.host, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
-		return err
+		return 0, err
 	}
 	s.pool = controlplanev1.NewPoolAdminClient(s.conn)
-	if err := s.until("the host to take a configuration", func() error { return s.publish(s.document(1, 0)) }); err != nil {
-		return err
+	if err := s.until("the host to accept a configuration", func() error { return s.publish(document) }); err != nil {
+		return 0, err
 	}
 	config, err := s.file("checker.yaml", "controlPlane: {tls: {mode: disabled}}\nplugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n")
 	if err != nil {
-		return err
+		return 0, err
 	}
-	_, _, err = s.program("proxy-checker", s.dir+"/proxy-checker", "-control-plane", s.host, "-checker-id", "c", "-instance-id", "c-1", "-config", config)
-	return err
+	pid, _, err = s.program("proxy-checker", s.dir+"/proxy-checker",
+		append([]string{"-control-plane", s.host, "-checker-id", "c", "-instance-id", "c-1", "-config", config}, flags...)...)
+	return pid, err
 }
 
 // document is a configuration of the first upstream proxies, and of the others by a
@@ -238,23 +245,13 @@ func (s *stage) publish(document string) error {
 	return err
 }
 
-// metric is a figure that our gateway tells of itself.
+// metric returns one of the gateway's metrics.
 func (s *stage) metric(name string) (float64, error) {
-	answer, err := http.Get("http://" + s.metrics + "/metrics")
+	text, err := scrape(s.metrics)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = answer.Body.Close() }()
-	text, err := io.ReadAll(answer.Body)
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			return strconv.ParseFloat(strings.TrimSpace(value), 64)
-		}
-	}
-	return 0, fmt.Errorf("the gateway has no metric %s", name)
+	return numberAfter(text, name+" ")
 }
 
 // tell has the clients' process do something.
@@ -274,27 +271,4 @@ func (s *stage) tell(o order) (outcome, error) {
 		return result, errors.New(result.Error)
 	}
 	return result, nil
-}
-
-// cpuOf is the user and system time that a process has used, in all its threads.
-func cpuOf(pid int) (time.Duration, error) {
-	var t unix.Timespec
-	clock := int32(^pid<<3 | 2) // as clock_getcpuclockid makes it
-	err := unix.ClockGettime(clock, &t)
-	return time.Duration(t.Nano()), err
-}
-
-// memoryOf is a process's share of memory (PSS), in bytes.
-func memoryOf(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, "Pss:"); ok {
-			kb, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "kB")), 64)
-			return kb * 1024, err
-		}
-	}
-	return 0, errors.New("smaps_rollup has no Pss")
 }

@@ -103,7 +103,7 @@ func (s *stage) changing(change func() error) (float64, error) {
 			}
 		})
 	}
-	f, err := s.turn(s.proxies[0], "get", pacedRate, swapTurn)
+	f, err := s.turn(s.proxies[0], "get", gatewayClients, pacedRate, swapTurn)
 	close(end)
 	work.Wait()
 	return f.p99, errors.Join(err, failed)

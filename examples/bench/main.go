@@ -1,11 +1,10 @@
-// Command bench measures Dodona beside its peers: both sides of each ratio in
-// one run, by turns, with the same payloads; medians of at least eight repeats.
-// It is a module of its own, so that the peers never enter the product's.
+// Command bench compares Dodona with its peers and writes the tables of docs/benchmarks.md.
+// Both sides of a ratio alternate within one run, with the same payloads. It is a separate
+// module, so that the peers do not become dependencies of the product.
 //
-// make bench runs every job and writes docs/performance.md; make bench JOB=store
-// runs one and updates its section; make bench-gateway measures the gateway, with programs that
-// nothing else needs, and writes its part of the page. make bench JOB=fleet measures whole
-// hosts; go run . -h lists its options.
+// make bench runs the standard jobs, and make bench JOB=store runs one and updates its section.
+// The gateway job (make bench-gateway) and the fleet jobs (make bench JOB=fleet) need more
+// programs and run only when named. go run . -h lists the options.
 package main
 
 import (
@@ -169,7 +168,11 @@ func table(j job, rows []row, more string, named bool) string {
 		return b.String() + more + "\n"
 	}
 	b.WriteString("| Workload | Dodona | Baseline | Compared with | Ratio | Goal | Result |\n|---|---|---|---|---|---|---|\n")
-	for _, r := range rows {
+	for i, r := range rows {
+		work, ours := r.work, strings.TrimSpace(figure(r.ours)+" "+r.unit)
+		if i > 0 && rows[i-1].work == r.work && rows[i-1].ours == r.ours {
+			work, ours = "", "" // another baseline for the figure above
+		}
 		peer, ratio := "", ""
 		if r.peer != 0 {
 			peer, ratio = figure(r.peer)+" "+r.unit, fmt.Sprintf("%.*f", ratioDigits(r.ratio()), r.ratio())
@@ -177,7 +180,7 @@ func table(j job, rows []row, more string, named bool) string {
 				ratio += fmt.Sprintf(" (%.2f to %.2f)", r.pairs.least, r.pairs.most)
 			}
 		}
-		fmt.Fprintf(&b, "| %s | %s %s | %s | %s | %s | %s | %s |\n", r.work, figure(r.ours), r.unit, peer, r.what, ratio, r.goal(), r.verdict())
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s |\n", work, ours, peer, r.what, ratio, r.goal(), r.verdict())
 	}
 	if b.WriteString("\n"); more != "" {
 		b.WriteString(more + "\n")

@@ -59,6 +59,20 @@ func nsPerOp(n int, op func()) func() (float64, error) {
 	}
 }
 
+// nsPerOpContended is the mean nsPerOp of two concurrent goroutines, each with its own operation.
+func nsPerOpContended(n int, newOp func() func()) func() (float64, error) {
+	return func() (float64, error) {
+		done := make(chan float64)
+		for range 2 {
+			go func() {
+				took, _ := nsPerOp(n, newOp())()
+				done <- took
+			}()
+		}
+		return (<-done + <-done) / 2, nil
+	}
+}
+
 // threadCPU is the user and system time that this thread has used.
 func threadCPU() time.Duration {
 	var t unix.Timespec

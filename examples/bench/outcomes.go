@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"net"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,32 +15,20 @@ import (
 // outcomesJob measures what it costs to report how one call went: the CPU time of
 // this process, which is client and host.
 func outcomesJob() ([]row, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	client, err := dialCheckout(100)
 	if err != nil {
 		return nil, err
 	}
-	server := grpc.NewServer()
-	donav1.RegisterControlPlaneServer(server, &oneSnapshot{snapshot: snapshotOf(100)})
-	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
+	defer client.stop()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 
-	conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(client.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
 	unary := donav1.NewControlPlaneClient(conn)
-	client, err := dona.Dial(ctx, listener.Addr().String(), dona.WithoutCache())
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = client.Close() }()
-	svc := client.Service("checkout")
-	if err := svc.Ready(ctx); err != nil {
-		return nil, err
-	}
 	each := func(n int, run func() error) func() (float64, error) {
 		return func() (float64, error) {
 			before := cpu()
@@ -57,7 +44,7 @@ func outcomesJob() ([]row, error) {
 			for range rounds {
 				for range burst {
 					// Without a unit there is no exposure, only the outcome.
-					pick, err := svc.Pick(ctx, dona.Request{})
+					pick, err := client.service.Pick(ctx, dona.Request{})
 					if err != nil {
 						return err
 					}

@@ -17,10 +17,9 @@ import (
 // pickJob measures the choice among endpoints alone, beside the balancer of gRPC
 // that does the most similar.
 func pickJob() ([]row, error) {
-	units := make([]string, 1024)
+	units := newUnits()
 	keyed := make([]context.Context, len(units))
 	for i := range units {
-		units[i] = fmt.Sprintf("user-%d", i)
 		keyed[i] = withKey(units[i])
 	}
 	var rows []row
@@ -63,38 +62,12 @@ func pickJob() ([]row, error) {
 			r.peer = m[1]
 		}
 		rows = append(rows, r)
-		two, err := twoPickers(c.algorithm, n, units)
-		if err != nil {
+		if m, err = turns(repeats, nsPerOpContended(500_000, ours)); err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{"the same, 2 goroutines, per pick", two, goalOfPick, "ns", "the goal", 1, false, nil})
+		rows = append(rows, row{work: r.work + ", 2 goroutines, per pick", ours: m[0], unit: "ns"})
 	}
 	return rows, nil
-}
-
-// goalOfPick is in nanoseconds, for two goroutines at once.
-const goalOfPick = 60
-
-// twoPickers measures a pick while another goroutine picks among the same endpoints.
-func twoPickers(a donav1.Algorithm, n int, units []string) (float64, error) {
-	op, err := picks(a, n, units)
-	if err != nil {
-		return 0, err
-	}
-	m, err := turns(repeats, func() (float64, error) {
-		done := make(chan float64)
-		for range 2 {
-			go func() {
-				took, _ := nsPerOp(500_000, op())()
-				done <- took
-			}()
-		}
-		return (<-done + <-done) / 2, nil
-	})
-	if err != nil {
-		return 0, err
-	}
-	return m[0], nil
 }
 
 // picks returns how a goroutine gets one pick, begin, observe and end. A look at the

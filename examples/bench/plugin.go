@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -254,17 +252,8 @@ func pss(host *plugins.Host, name string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", s.GetPid()))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, "Pss:"); ok {
-			kb, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(rest), "kB")), 64)
-			return kb / 1024, err
-		}
-	}
-	return 0, fmt.Errorf("the kernel does not tell the memory of process %d", s.GetPid())
+	bytes, err := memoryOf(int(s.GetPid()))
+	return bytes / (1 << 20), err
 }
 
 // p50 is the median time of n calls in µs.

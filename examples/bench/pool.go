@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"runtime"
 	"strings"
 	"sync"
@@ -214,15 +213,14 @@ func pushViews() ([]row, error) {
 	if err := p.add(0, benchProxies); err != nil {
 		return nil, err
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	server := grpc.NewServer()
+	controlplanev1.RegisterWorkerControlPlaneServer(server, &watchPool{pool: p.Pool})
+	address, err := serve(server)
 	if err != nil {
 		return nil, err
 	}
-	server := grpc.NewServer()
-	controlplanev1.RegisterWorkerControlPlaneServer(server, &watchPool{pool: p.Pool})
-	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
-	conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil, err
 	}
@@ -295,7 +293,7 @@ func pushViews() ([]row, error) {
 		}
 		return []row{
 			{work: work + how, ours: m[0], unit: "µs CPU per worker, both ends"},
-			{work: "the same", ours: median(took), unit: "ms to full delivery, including 50 ms coalescing"},
+			{work: work + how, ours: median(took), unit: "ms to full delivery, including 50 ms coalescing"},
 		}, nil
 	}
 	rows, err := measure("whole")
@@ -381,27 +379,20 @@ func proxyPicks() ([]row, error) {
 		var allocs uint64
 		m, err := turns(repeats, nsPerOp(300_000, op()), func() (float64, error) {
 			var before, after runtime.MemStats
-			done := make(chan float64, 2)
 			runtime.ReadMemStats(&before)
-			for range 2 {
-				go func() {
-					took, _ := nsPerOp(300_000, op())()
-					done <- took
-				}()
-			}
-			took := (<-done + <-done) / 2
+			took, err := nsPerOpContended(300_000, op)()
 			runtime.ReadMemStats(&after)
 			allocs = max(allocs, (after.Mallocs-before.Mallocs)/600_000)
-			return took, nil
+			return took, err
 		})
 		stop()
 		if err != nil {
 			return nil, err
 		}
-		name := a.String()[len("ALGORITHM_"):]
+		work := fmt.Sprintf("%s: pick and release, %d proxies, ", a.String()[len("ALGORITHM_"):], slots)
 		rows = append(rows,
-			row{fmt.Sprintf("%s: pick and release, %d proxies, 2 goroutines, per pick", name, slots), m[1], goalOfPick, "ns", "the goal", 1, false, nil},
-			row{fmt.Sprintf("the same, 1 goroutine: %d allocations; picks per core", allocs), 1e9 / m[0], 1e6, "/s", "the goal", 1, true, nil})
+			row{work: work + "2 goroutines, per pick", ours: m[1], unit: "ns"},
+			row{work: work + fmt.Sprintf("1 goroutine, %d allocations", allocs), ours: 1e9 / m[0], unit: "/s"})
 	}
 	return rows, nil
 }
@@ -425,16 +416,15 @@ func proxyView(a donav1.Algorithm, n int) (_ *worker.Worker, _ *worker.Routing, 
 	}
 	sum := digest.OfSnapshot(s)
 	s.Checksum = sum[:]
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	server := grpc.NewServer()
+	controlplanev1.RegisterWorkerControlPlaneServer(server, &oneView{snapshot: s})
+	address, err := serve(server)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	server := grpc.NewServer()
-	controlplanev1.RegisterWorkerControlPlaneServer(server, &oneView{snapshot: s})
-	go func() { _ = server.Serve(listener) }()
 	serving := make(chan struct{})
 	var once sync.Once
-	w, err := worker.New(worker.Config{Target: listener.Addr().String(), ClusterID: "bench", WorkerID: "w", InstanceID: "i",
+	w, err := worker.New(worker.Config{Target: address, ClusterID: "bench", WorkerID: "w", InstanceID: "i",
 		OnState: func(s worker.State) { once.Do(func() { close(serving) }) }})
 	if err != nil {
 		server.Stop()

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,25 +50,11 @@ func planes() (all map[string]*plane, end func(), err error) {
 }
 
 // redisCPU is the user and system time that a server has used.
-func redisCPU(addr string) (sum time.Duration, err error) {
+func redisCPU(addr string) (time.Duration, error) {
 	c := goredis.NewClient(&goredis.Options{Addr: addr, Protocol: 2})
 	defer func() { _ = c.Close() }()
-	text, err := c.Info(context.Background(), "cpu").Result()
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		if name != "used_cpu_sys" && name != "used_cpu_user" {
-			continue
-		}
-		seconds, err := strconv.ParseFloat(value, 64)
-		if err != nil {
-			return 0, err
-		}
-		sum += time.Duration(seconds * float64(time.Second))
-	}
-	return sum, nil
+	seconds, err := redisInfo(context.Background(), c, "used_cpu_sys", "used_cpu_user")
+	return time.Duration(seconds * float64(time.Second)), err
 }
 
 // reportRows measures runtime reports of 512 counters.
@@ -114,11 +98,12 @@ func reportRows() ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
+		work := fmt.Sprintf("runtime reports of %d counters by %d workers, %s, best-effort", counters, reporters, c.name)
 		rows = append(rows,
-			row{fmt.Sprintf("runtime reports of %d counters by %d workers, %s, best-effort", counters, reporters, c.name), m[0], c.goal, "/s", "the goal", 1, true, nil},
-			row{work: "the same", ours: median(each), unit: "µs host CPU per report"})
+			row{work, m[0], c.goal, "/s", "the goal", 1, true, nil},
+			row{work: work, ours: median(each), unit: "µs host CPU per report"})
 		if p.server != nil {
-			rows = append(rows, row{work: "the same", ours: median(servers), unit: "µs Redis CPU per report"})
+			rows = append(rows, row{work: work, ours: median(servers), unit: "µs Redis CPU per report"})
 		}
 	}
 	return rows, nil

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/loopback"
-	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -29,8 +28,11 @@ const (
 
 // proxyJob compares reverse proxies in front of one nginx origin.
 func proxyJob() ([]row, string, error) {
-	s := &stage{}
+	s, err := newStage()
 	defer s.end()
+	if err != nil {
+		return nil, "", err
+	}
 	origin, err := s.startOrigin()
 	if err != nil {
 		return nil, "", err
@@ -63,9 +65,11 @@ func proxyJob() ([]row, string, error) {
 		if busyCPU[i], err = s.cpuPerRequest(p, 1000, proxyMemoryRun); err != nil {
 			return nil, "", err
 		}
-		if memory[i], err = peakRSS(p.pid); err != nil {
+		peakRSS, err := procBytes(p.pid, "status", "VmHWM:")
+		if err != nil {
 			return nil, "", err
 		}
+		memory[i] = peakRSS / 1e6
 		s.halt(p)
 	}
 	const cpuWork, memoryWork = "CPU per request, 64 connections", "peak RSS, 1,000 active connections"
@@ -83,38 +87,26 @@ func proxyJob() ([]row, string, error) {
 
 // startOrigin starts the load generator, a host and the origin server.
 func (s *stage) startOrigin() (origin string, err error) {
-	if s.dir, err = os.MkdirTemp("", "dona-bench-*"); err != nil {
+	if origin, err = loopback.Free(); err != nil {
 		return "", err
-	}
-	s.spawn = spawn.New(spawn.Environ(os.Environ(), s.dir))
-	s.endOnSignal()
-	for _, address := range []*string{&s.host, &origin} {
-		if *address, err = loopback.Free(); err != nil {
-			return "", err
-		}
 	}
 	site := fmt.Sprintf("server { listen %s backlog=4096; return 200 %s; }", origin, strings.Repeat("x", farBody))
 	if _, _, err := s.startNginx("origin", site); err != nil {
 		return "", err
 	}
-	if text, err := exec.Command("go", "build", "-C", "../..", "-ldflags=-s -w", "-o", s.dir+"/", "./cmd/dona", "./cmd/dona-host").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build dona and dona-host: %w\n%s", err, text)
+	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
+		return "", err
 	}
 	if s.clients, err = startReaders(loadEnv, "1"); err != nil {
 		return "", err
 	}
-	_, _, err = s.program("dona-host", s.dir+"/dona-host", "--dev", "--data-dir", s.dir+"/data", "--grpc-listen", s.host, "--http-listen", "127.0.0.1:0")
-	return origin, err
+	return origin, s.startHost()
 }
 
 func (s *stage) reverseProxies(origin string) []*contender {
 	standard := func(mode string) func(string) (int, func(), error) {
 		return func(address string) (int, func(), error) {
-			r, err := startReaders(reverseProxyEnv, address+" "+origin+" "+mode)
-			if err != nil {
-				return 0, nil, err
-			}
-			return r.cmd.Process.Pid, r.end, nil
+			return startPeer(reverseProxyEnv, address+" "+origin+" "+mode)
 		}
 	}
 	return []*contender{
@@ -161,30 +153,11 @@ client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_
 
 // cpuPerRequest is in microseconds. Any response but a complete 200 fails the job.
 func (s *stage) cpuPerRequest(p *contender, conns int, d time.Duration) (float64, error) {
-	_, openErr := s.tell(order{Do: "get", Proxy: p.address, Conns: conns})
-	if openErr != nil {
-		return 0, fmt.Errorf("%s: %w", p.name, openErr)
-	}
-	before, beforeErr := cpuOf(p.pid)
-	result, runErr := s.tell(order{Do: "go", For: d})
-	after, afterErr := cpuOf(p.pid)
-	_, endErr := s.tell(order{Do: "end"})
-	if err := errors.Join(beforeErr, runErr, afterErr, endErr); err != nil {
+	f, err := s.turn(p, "get", conns, 0, d)
+	if err != nil {
 		return 0, fmt.Errorf("%s: %w", p.name, err)
 	}
-	return float64((after - before).Microseconds()) / float64(result.N), nil
-}
-
-// peakRSS is the highest resident set size of a process, in MB.
-func peakRSS(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, value, _ := strings.Cut(string(text), "VmHWM:")
-	var kib float64
-	_, err = fmt.Sscan(value, &kib)
-	return kib * 1024 / 1e6, err
+	return f.cpu, nil
 }
 
 // asReverseProxy turns this process into the standard library's reverse proxy.

@@ -2,8 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"net"
 	"runtime"
 	"strconv"
 	"time"
@@ -76,7 +76,7 @@ var (
 	oursDelta = side{"Dodona", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, true) }}
 	oursFull  = side{"Dodona, full snapshots", func(w, n, each int) (*pusher, error) { return newDodona(w, n*each, false) }}
 	peerDelta = side{"go-control-plane, linear cache, delta", func(w, n, each int) (*pusher, error) { return newLinear(w, n, each) }}
-	peerTuned = side{"the same with Dodona's transport options", func(w, n, each int) (*pusher, error) {
+	peerTuned = side{"go-control-plane with Dodona's transport options", func(w, n, each int) (*pusher, error) {
 		return newLinear(w, n, each, snapshot.ServerOptions()[1:]...)
 	}}
 	peerFull = side{"go-control-plane, snapshot cache", newSnapshots}
@@ -139,11 +139,12 @@ func memoryRows() (rows []row, err error) {
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{fmt.Sprintf("one of %d idle watchers of %d resources", idleWatchers, c.resources), ours, peer, unit, peerDelta.name, c.limit, false, nil})
+		work := fmt.Sprintf("one of %d idle watchers of %d resources", idleWatchers, c.resources)
+		rows = append(rows, row{work, ours, peer, unit, peerDelta.name, c.limit, false, nil})
 		if small == 0 {
 			small = ours
 		} else {
-			rows = append(rows, row{"the same, vs. 200", ours, small, unit, "Dodona at 200", 1.05, false, nil})
+			rows = append(rows, row{work, ours, small, unit, "Dodona at 200", 1.05, false, nil})
 		}
 	}
 	return rows, nil
@@ -160,38 +161,25 @@ func burstJob() ([]row, error) {
 	}, nil
 }
 
-// pushRows measures what a single change costs.
-func pushRows() (rows []row, err error) {
-	const cpuUnit, msUnit = "µs CPU per watcher", "ms to full delivery"
-	m, err := measurePushes(200, 10, (*pusher).push, oursDelta, peerDelta, peerTuned)
-	if err != nil {
+// pushRows measures the cost of a single change.
+func pushRows() ([]row, error) {
+	delta, err1 := measurePushes(200, 10, (*pusher).push, oursDelta, peerDelta, peerTuned)
+	wide, err2 := measurePushes(2000, 1, (*pusher).push, oursDelta, peerDelta)
+	small, err3 := measurePushes(200, 1, (*pusher).push, oursDelta)
+	full, err4 := measurePushes(200, 10, (*pusher).push, oursFull, peerFull)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return nil, err
 	}
-	ours, peer, tuned := m[0], m[1], m[2]
-	large := ours
-	rows = append(rows,
-		row{"one of 2,000 endpoints changes", ours.cpu, peer.cpu, cpuUnit, peerDelta.name + ", 200 × 10", 0.4, false, nil},
-		row{"the same", ours.cpu, tuned.cpu, cpuUnit, peerTuned.name, 0.55, false, nil},
-		row{"the same", ours.ms, peer.ms, msUnit, peerDelta.name, 0, false, nil},
-	)
-	if m, err = measurePushes(2000, 1, (*pusher).push, oursDelta, peerDelta); err != nil {
-		return nil, err
-	}
-	rows = append(rows,
-		row{"one of 2,000 resources changes", m[0].cpu, m[1].cpu, cpuUnit, peerDelta.name + ", 2,000 × 1", 0.12, false, nil})
-	if m, err = measurePushes(200, 1, (*pusher).push, oursDelta); err != nil {
-		return nil, err
-	}
-	rows = append(rows,
-		row{"one of 2,000 endpoints changes, vs. 200", large.cpu, m[0].cpu, cpuUnit, "Dodona at 200", 1.25, false, nil})
-	if m, err = measurePushes(200, 10, (*pusher).push, oursFull, peerFull); err != nil {
-		return nil, err
-	}
-	return append(rows,
-		row{"one of 2,000 endpoints changes, full snapshots", m[0].cpu, m[1].cpu, cpuUnit, peerFull.name, 0.08, false, nil},
-		row{"the same", m[0].ms, m[1].ms, msUnit, peerFull.name, 0, false, nil},
-		row{"deltas vs. full snapshots, 2,000 endpoints", ours.cpu, m[0].cpu, cpuUnit, oursFull.name, 0, false, nil},
-		row{"the same", ours.ms, m[0].ms, msUnit, oursFull.name, 0, false, nil}), nil
+	const work, cpuUnit, msUnit = "one of 2,000 endpoints changes", "µs CPU per watcher", "ms to full delivery"
+	return []row{
+		{work, delta[0].cpu, delta[1].cpu, cpuUnit, peerDelta.name + ", 200 × 10", 0.4, false, nil},
+		{work, delta[0].cpu, delta[2].cpu, cpuUnit, peerTuned.name, 0.55, false, nil},
+		{work, delta[0].cpu, small[0].cpu, cpuUnit, "Dodona at 200", 1.25, false, nil},
+		{work, delta[0].ms, delta[1].ms, msUnit, peerDelta.name, 0, false, nil},
+		{"one of 2,000 resources changes", wide[0].cpu, wide[1].cpu, cpuUnit, peerDelta.name + ", 2,000 × 1", 0.12, false, nil},
+		{work + ", full snapshots", full[0].cpu, full[1].cpu, cpuUnit, peerFull.name, 0.08, false, nil},
+		{work + ", full snapshots", full[0].ms, full[1].ms, msUnit, peerFull.name, 0, false, nil},
+	}, nil
 }
 
 func newDodona(watchers, endpoints int, delta bool) (*pusher, error) {
@@ -295,18 +283,17 @@ func newSnapshots(watchers, resources, each int) (*pusher, error) {
 // startPusher serves, starts the watchers, waits until all have the first version
 // and weighs them.
 func startPusher(server *grpc.Server, watchers int, protocol string, version func() (uint64, error)) (*pusher, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	address, err := serve(server)
 	if err != nil {
 		return nil, err
 	}
-	go func() { _ = server.Serve(listener) }()
 	first, err := version()
 	if err != nil {
 		server.Stop()
 		return nil, err
 	}
 	before := settledHeap()
-	process, err := startReaders(pushEnv, fmt.Sprintf("%s %d %s", listener.Addr(), watchers, protocol))
+	process, err := startReaders(pushEnv, fmt.Sprintf("%s %d %s", address, watchers, protocol))
 	readers := versionReaders{process}
 	if err == nil {
 		err = readers.await(first)

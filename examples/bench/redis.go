@@ -16,6 +16,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 )
@@ -107,10 +108,7 @@ func redisCounters() ([]row, error) {
 	peer := goredis.NewClient(&goredis.Options{Addr: addr, Protocol: 2})
 	defer func() { _ = peer.Close() }()
 	fields := goredis.NewScript("for i = 1, tonumber(ARGV[1]) do redis.call('HINCRBY', KEYS[1], i, 1) end")
-	side := func(op func(int) error) func() (float64, error) {
-		return func() (float64, error) { return rate(1, storeTurn, op) }
-	}
-	m, err := turns(repeats, side(countersOp(stores[0], store.Soft)), side(func(int) error {
+	m, err := turns(repeats, storeRate(1, countersOp(stores[0], store.Soft)), storeRate(1, func(int) error {
 		err := fields.Run(context.Background(), peer, []string{"counters"}, counters).Err()
 		if errors.Is(err, goredis.Nil) { // the script answers nothing
 			return nil
@@ -215,7 +213,7 @@ func twoHosts() ([]row, error) {
 	if err = errors.Join(err, <-others); err != nil {
 		return nil, err
 	}
-	add("the same among 100 changes a second", took)
+	add("one of 100 changes a second until those watchers have it", took)
 	return rows, nil
 }
 
@@ -225,20 +223,9 @@ func redisTurns(settings []string, d store.Durability, callers int) ([]float64, 
 		return nil, err
 	}
 	defer end()
-	ours := stores[0]
 	peer := goredis.NewClient(&goredis.Options{Addr: addr, Protocol: 2, PoolSize: 64})
 	defer func() { _ = peer.Close() }()
 
-	update := func(caller int) error {
-		key := fmt.Sprintf("bench/%04d", caller)
-		return ours.Update(context.Background(), d, func(tx store.Tx) error {
-			rec, err := tx.Get(key)
-			if err != nil {
-				return err
-			}
-			return tx.Put(key, next(rec.Value))
-		})
-	}
 	var mu sync.Mutex
 	known := map[int][]byte{} // a caller's record with its version, as our cache has it
 	script := func(caller int) error {
@@ -266,25 +253,19 @@ func redisTurns(settings []string, d store.Durability, callers int) ([]float64, 
 		mu.Unlock()
 		return nil
 	}
-	side := func(op func(int) error) func() (float64, error) {
-		return func() (float64, error) { return rate(callers, storeTurn, op) }
-	}
-	return turns(repeats, side(update), side(script))
+	return turns(repeats, storeRate(callers, updateOp(stores[0], d)), storeRate(callers, script))
 }
 
 // startRedis starts a server on a free port of loopback, with its files in a
 // directory of its own.
 func startRedis(settings []string) (addr string, stop func(), err error) {
+	if addr, err = loopback.Free(); err != nil {
+		return "", nil, err
+	}
 	dir, err := os.MkdirTemp("", "dona-bench-*")
 	if err != nil {
 		return "", nil, err
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", nil, err
-	}
-	addr = l.Addr().String()
-	_ = l.Close()
 	_, port, _ := net.SplitHostPort(addr)
 	cmd := exec.Command("redis-server", append([]string{"--port", port, "--bind", "127.0.0.1", "--dir", dir,
 		"--save", "", "--maxmemory-policy", "noeviction", "--logfile", filepath.Join(dir, "log")}, settings...)...)
@@ -297,15 +278,26 @@ func startRedis(settings []string) (addr string, stop func(), err error) {
 		_ = cmd.Wait()
 		_ = os.RemoveAll(dir)
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	if err := retry(10*time.Second, 10*time.Millisecond, func(context.Context) error {
 		c, err := net.Dial("tcp", addr)
-		if err == nil {
-			_ = c.Close()
-			return addr, stop, nil
+		if err != nil {
+			return err
 		}
-		if time.Now().After(deadline) {
-			stop()
-			return "", nil, fmt.Errorf("redis-server does not start: %w", err)
-		}
+		return c.Close()
+	}); err != nil {
+		stop()
+		return "", nil, fmt.Errorf("redis-server does not start: %w", err)
 	}
+	return addr, stop, nil
+}
+
+// redisInfo returns the sum of numeric INFO fields.
+func redisInfo(ctx context.Context, c *goredis.Client, fields ...string) (sum float64, err error) {
+	text, err := c.Info(ctx).Bytes()
+	for i := 0; i < len(fields) && err == nil; i++ {
+		var n float64
+		n, err = numberAfter(text, fields[i]+":")
+		sum += n
+	}
+	return sum, err
 }

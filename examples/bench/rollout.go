@@ -34,7 +34,7 @@ type simulated struct {
 func rolloutJob() ([]row, string, error) {
 	var b strings.Builder
 	b.WriteString("| gate | limit | requests/s | false rollbacks at half the limit | false promotions at twice the limit | undecided | " +
-		"failed requests before rollback, at twice the limit | the same, all calls failing | seconds to promote, at half the limit |\n" + strings.Repeat("|---", 9) + "|\n")
+		"failed requests before rollback, at twice the limit | failed requests before rollback, all calls failing | seconds to promote, at half the limit |\n" + strings.Repeat("|---", 9) + "|\n")
 	for _, s := range []simulation{{"threshold", 5, 100}, {sequential.Name, 5, 100}, {"threshold", 1, 1000}, {sequential.Name, 1, 1000}} {
 		limit := float64(s.limit) / 100
 		good, bad, dead := s.repeat(limit/2), s.repeat(2*limit), s.repeat(1)

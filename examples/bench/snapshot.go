@@ -67,19 +67,18 @@ func fullSnapshots(conns, endpoints int) (medians []float64, size int, err error
 	}
 	bytes := frame.EncodedMessage()
 
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	server := d.server()
+	address, err := serve(server)
 	if err != nil {
 		return nil, 0, err
 	}
-	server := d.server()
-	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 	raw, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, 0, err
 	}
 	defer func() { _ = raw.Close() }()
-	readers, err := startReaders(clientEnv, fmt.Sprintf("%s %s %d %d", listener.Addr(), raw.Addr(), conns, len(bytes)))
+	readers, err := startReaders(clientEnv, fmt.Sprintf("%s %s %d %d", address, raw.Addr(), conns, len(bytes)))
 	if err != nil {
 		return nil, 0, err
 	}

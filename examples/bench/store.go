@@ -28,6 +28,25 @@ func next(old []byte) []byte {
 	return value
 }
 
+// updateOp reads and rewrites the caller's record in one transaction.
+func updateOp(st store.Store, d store.Durability) func(caller int) error {
+	return func(caller int) error {
+		key := fmt.Sprintf("bench/%04d", caller)
+		return st.Update(context.Background(), d, func(tx store.Tx) error {
+			rec, err := tx.Get(key)
+			if err != nil {
+				return err
+			}
+			return tx.Put(key, next(rec.Value))
+		})
+	}
+}
+
+// storeRate measures the operations per second of concurrent callers.
+func storeRate(callers int, op func(caller int) error) func() (float64, error) {
+	return func() (float64, error) { return rate(callers, storeTurn, op) }
+}
+
 func storeJob() ([]row, error) {
 	dir, err := os.MkdirTemp("", "dona-bench-*")
 	if err != nil {
@@ -50,23 +69,8 @@ func storeJob() ([]row, error) {
 	}
 	defer func() { _ = tuned.Close() }()
 
-	update := func(d store.Durability) func(int) error {
-		return func(caller int) error {
-			key := fmt.Sprintf("bench/%04d", caller)
-			return ours.Update(context.Background(), d, func(tx store.Tx) error {
-				rec, err := tx.Get(key)
-				if err != nil {
-					return err
-				}
-				return tx.Put(key, next(rec.Value))
-			})
-		}
-	}
-	side := func(callers int, op func(int) error) func() (float64, error) {
-		return func() (float64, error) { return rate(callers, storeTurn, op) }
-	}
 	var rows []row
-	m, err := turns(repeats, side(1, update(store.Hard)), side(1, boltOp(plain.Update)))
+	m, err := turns(repeats, storeRate(1, updateOp(ours, store.Hard)), storeRate(1, boltOp(plain.Update)))
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +80,7 @@ func storeJob() ([]row, error) {
 		goal    float64
 	}{{64, 3}, {256, 1.8}} {
 		tuned.MaxBatchSize = c.callers
-		m, err := turns(repeats, side(c.callers, update(store.Hard)), side(c.callers, boltOp(plain.Batch)), side(c.callers, boltOp(tuned.Batch)))
+		m, err := turns(repeats, storeRate(c.callers, updateOp(ours, store.Hard)), storeRate(c.callers, boltOp(plain.Batch)), storeRate(c.callers, boltOp(tuned.Batch)))
 		if err != nil {
 			return nil, err
 		}
@@ -85,12 +89,12 @@ func storeJob() ([]row, error) {
 			row{work, m[0], m[1], "/s", "bbolt `Batch`", c.goal, true, nil},
 			row{work, m[0], m[2], "/s", "bbolt `Batch`, MaxBatchSize = callers", 0.8, true, nil})
 	}
-	m, err = turns(3, side(64, update(store.Soft)))
+	m, err = turns(3, storeRate(64, updateOp(ours, store.Soft)))
 	if err != nil {
 		return nil, err
 	}
 	rows = append(rows, row{work: "64 callers, best-effort", ours: m[0], unit: "/s"})
-	m, err = turns(repeats, side(1, countersOp(ours, store.Hard)), side(1, func(caller int) error {
+	m, err = turns(repeats, storeRate(1, countersOp(ours, store.Hard)), storeRate(1, func(caller int) error {
 		return plain.Update(func(tx *bbolt.Tx) error {
 			b := tx.Bucket(bucket)
 			for i := range counters {

@@ -64,9 +64,9 @@ func svidJob() ([]row, error) {
 	const allocs = 200
 	return []row{
 		{"check a request and issue", m[0] / 1000, m[1] / 1000, "µs", "crypto/x509: same steps, validating only the signature", 1, false, nil},
-		{"the same", m[0] / 1000, m[2] / 1000, "µs", "SPIRE's pkg/server/ca, after the same check of the request", 1, false, nil},
-		{"allocations of the same", testing.AllocsPerRun(allocs, ours), testing.AllocsPerRun(allocs, spire), "allocs", "SPIRE", 0.75, false, nil},
-		{"allocations of the same", testing.AllocsPerRun(allocs, ours), testing.AllocsPerRun(allocs, library), "allocs", "crypto/x509", 0, false, nil},
+		{"check a request and issue", m[0] / 1000, m[2] / 1000, "µs", "SPIRE's pkg/server/ca, after the same check of the request", 1, false, nil},
+		{"allocations per SVID", testing.AllocsPerRun(allocs, ours), testing.AllocsPerRun(allocs, spire), "allocs", "SPIRE", 0.75, false, nil},
+		{"allocations per SVID", testing.AllocsPerRun(allocs, ours), testing.AllocsPerRun(allocs, library), "allocs", "crypto/x509", 0, false, nil},
 	}, nil
 }
 

@@ -40,9 +40,10 @@ func xdsJob() (rows []row, err error) {
 		if err != nil {
 			return nil, err
 		}
+		work := fmt.Sprintf("one of %d endpoints changes", endpoints)
 		rows = append(rows,
-			row{fmt.Sprintf("one of %d endpoints changes", endpoints), m[0].cpu, m[1].cpu, unit, peer.name, 0.5, false, nil},
-			row{"the same", m[0].cpu, m[2].cpu, unit, tuned.name, 0, false, nil})
+			row{work, m[0].cpu, m[1].cpu, unit, peer.name, 0.5, false, nil},
+			row{work, m[0].cpu, m[2].cpu, unit, tuned.name, 0, false, nil})
 	}
 	return rows, nil
 }
