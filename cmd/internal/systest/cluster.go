@@ -7,11 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -26,18 +21,6 @@ type Cluster struct {
 	Admin    string // the operator's identity directory
 	Bundle   string // the trust bundle file
 	Operator *Link  // used by Dona
-}
-
-// Host is one dona-host process.
-type Host struct {
-	*Process
-	Config    string
-	DataDir   string
-	GRPC      string
-	Bootstrap string
-	Store     *Relay           // from this host to Redis
-	Peers     *Relay           // from other hosts to this one
-	Conn      *grpc.ClientConn // with the operator's identity, through no relay
 }
 
 // StartCluster starts Redis and the named hosts as the operations guide does.
@@ -55,12 +38,10 @@ func (s *System) StartCluster(settings string, names ...string) *Cluster {
 
 func (c *Cluster) startHost(name, settings string) *Host {
 	c.t.Helper()
-	h := &Host{
-		Config: c.Path(name, "dona.yaml"), DataDir: c.Path(name, "data"),
-		GRPC: c.Address(), Bootstrap: c.Address(), Store: c.Relay(c.Redis.Address),
-	}
-	h.Peers = c.Relay(h.GRPC)
-	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", c.Address(),
+	h := c.newHost(name)
+	h.Config, h.Store, h.Peers = c.Path(name, "dona.yaml"), c.Relay(c.Redis.Address), c.Relay(h.GRPC)
+	h.Flags = []string{"--grpc-advertise", h.Peers.Address}
+	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", h.HTTP,
 		"--store", "redis://" + h.Store.Address, "--redis-password-file", c.Write(name+".password", RedisPassword)}
 	if len(c.Hosts) > 0 {
 		args = append(args, "--join", c.Hosts[0].DataDir)
@@ -70,20 +51,12 @@ func (c *Cluster) startHost(name, settings string) *Host {
 	generated, err := os.ReadFile(h.Config)
 	Must(c.t, err)
 	Must(c.t, os.WriteFile(h.Config, append(generated, settings...), 0o600))
-	h.Process = c.Start(name, nil, c.Program("dona-host"), "--config", h.Config, "--grpc-advertise", h.Peers.Address)
+	h.Launch()
 
 	admin, err := svidfile.Open(c.Admin, svidfile.Options{})
 	Must(c.t, err)
-	h.Conn, err = grpc.NewClient(h.GRPC, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(admin))),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, MaxDelay: time.Second},
-			MinConnectTimeout: 5 * time.Second,
-		}))
-	Must(c.t, err)
-	c.t.Cleanup(func() {
-		_ = h.Conn.Close()
-		_ = admin.Close()
-	})
+	c.t.Cleanup(func() { _ = admin.Close() })
+	h.Conn = h.DialTLS(identity.ClientTLS(admin))
 	Eventually(c.t, func() error {
 		if exited, how := h.Exited(); exited {
 			c.t.Fatalf("%s exited: %s", name, how)

@@ -20,3 +20,7 @@ func limitFileSize(pid int, full bool) error {
 	}
 	return nil
 }
+
+func mountTmpfs(dir, size string) (unmount func() error, err error) {
+	return func() error { return unix.Unmount(dir, unix.MNT_DETACH) }, unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=700,size="+size)
+}

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/dodona-project/dodona/host/spawn"
 )
 
 // connect returns both ends of a connection through a new relay.
@@ -104,4 +106,27 @@ func TestLogAndDiskFaults(t *testing.T) {
 	Must(t, p.SetDiskFull(true))
 	Must(t, p.Log.Resume())
 	awaitExit(t, p, "file size limit exceeded")
+}
+
+func TestDisconnectResetsAnIdleConnection(t *testing.T) {
+	relay, client, server := connect(t)
+	send(t, client)
+	Must(t, receive(server, Patience))
+	relay.Disconnect()
+	if err := receive(client, Patience); !errors.Is(err, syscall.ECONNRESET) {
+		t.Fatalf("got %v, want a reset", err)
+	}
+}
+
+func TestNoDescendantOutlivesTheTest(t *testing.T) {
+	var started []int
+	t.Run("with children", func(t *testing.T) {
+		p := New(t, "").Start("parent", nil, "sh", "-c", `sleep 600 & "$0" sleep 600 & wait`, Tool(t, "setsid"))
+		Until(t, "both children", func() bool { started = p.Descendants(); return len(started) == 2 })
+	})
+	for _, pid := range started {
+		if spawn.Alive(pid) {
+			t.Errorf("process %d is still running", pid)
+		}
+	}
 }

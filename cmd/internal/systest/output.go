@@ -67,7 +67,10 @@ func (p *Process) Wait() (code int) {
 			p.system.t.Fatalf("%s is still running after %s", p.Name, exitLimit)
 		}
 	}
-	_, how := p.markStopped().Ended()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopped = true
+	_, how := p.child.Ended()
 	if _, err := fmt.Sscanf(how, "exit status %d", &code); err != nil {
 		return -1
 	}

@@ -2,7 +2,6 @@ package systest
 
 import (
 	"os"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -11,7 +10,8 @@ import (
 )
 
 // Process is a command that can be stopped and started again. Its output goes to
-// logs/NAME.log. It is safe for concurrent use, and is killed when the test ends.
+// logs/NAME.log. It is safe for concurrent use, and is killed with its descendants
+// when the test ends.
 type Process struct {
 	Name string
 	Log  *Log
@@ -25,20 +25,35 @@ type Process struct {
 	child    *spawn.Child // nil until started
 	stopped  bool         // by Kill or Stop
 	diskFull bool
+	spawned  []*os.Process // descendants at each stop, which may have outlived it
 }
 
 // Start starts a command with additional environment variables.
 func (s *System) Start(name string, env []string, program string, args ...string) *Process {
 	s.t.Helper()
-	log, err := newLog(s.Path(name+".fifo"), s.Path("logs", name+".log"))
-	Must(s.t, err)
-	p := &Process{Name: name, Log: log, system: s, program: program, args: args, env: env}
-	s.t.Cleanup(func() {
-		p.Kill()
-		log.release()
-	})
+	p := s.newProcess(name, program)
+	p.args, p.env = args, env
 	Must(s.t, p.Start())
 	return p
+}
+
+func (s *System) newProcess(name, program string) *Process {
+	s.t.Helper()
+	log, err := newLog(s.Path(name+".fifo"), s.Path("logs", name+".log"))
+	Must(s.t, err)
+	p := &Process{Name: name, Log: log, system: s, program: program}
+	s.t.Cleanup(p.release)
+	return p
+}
+
+// release leaves no process that could still write to the system's directory.
+func (p *Process) release() {
+	p.Kill()
+	for _, descendant := range p.spawned {
+		awaitDeath(descendant.Pid, func() bool { return descendant.Kill() == nil })
+		_ = descendant.Release()
+	}
+	p.Log.release()
 }
 
 // Start starts the command again, unless it is running.
@@ -75,28 +90,60 @@ func (p *Process) running() bool {
 func (p *Process) Exited() (bool, string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.stopped {
+	if p.stopped || p.child == nil {
 		return false, ""
 	}
 	return p.child.Ended()
 }
 
+// markStopped returns the running child, or nil.
 func (p *Process) markStopped() *spawn.Child {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stopped = true
+	if !p.running() {
+		return nil
+	}
+	for _, pid := range descendants(p.child.PID()) {
+		if descendant, err := os.FindProcess(pid); err == nil { // a handle that survives reuse of the ID
+			p.spawned = append(p.spawned, descendant)
+		}
+	}
 	return p.child
 }
 
-// Kill sends SIGKILL to the process group and waits for the exit.
+// Kill sends SIGKILL to the process group and waits until all of it has exited.
 func (p *Process) Kill() {
 	if child := p.markStopped(); child != nil {
+		_ = syscall.Kill(-child.PID(), syscall.SIGKILL) // fails only if it has just exited
 		child.Kill()
+		awaitGroup(child.PID())
 	}
 }
 
 // Stop sends SIGTERM, and reports whether the process had to be killed after timeout.
-func (p *Process) Stop(timeout time.Duration) (killed bool) { return p.markStopped().Stop(timeout) }
+func (p *Process) Stop(timeout time.Duration) (killed bool) {
+	child := p.markStopped()
+	if killed = child != nil && child.Stop(timeout); killed {
+		awaitGroup(child.PID())
+	}
+	return killed
+}
+
+// StopWith signals the running process and returns its exit code.
+func (p *Process) StopWith(signal syscall.Signal) int {
+	t := p.system.t
+	t.Helper()
+	child := p.markStopped()
+	if child == nil {
+		t.Fatalf("%s is not running", p.Name)
+	}
+	Must(t, syscall.Kill(child.PID(), signal))
+	return p.Wait()
+}
+
+// Descendants returns the IDs of all processes below this one. It requires Linux.
+func (p *Process) Descendants() []int { return descendants(p.PID()) }
 
 // PID returns the process ID, or 0 if the process is not running.
 func (p *Process) PID() int {
@@ -118,12 +165,8 @@ func (p *Process) Signal(signal syscall.Signal) {
 // SignalChildren signals the processes that this one started, such as plugins or
 // the command of dona register. It requires Linux.
 func (p *Process) SignalChildren(signal syscall.Signal) {
-	parent := p.PID()
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		if pid, err := strconv.Atoi(entry.Name()); err == nil && parent != 0 && spawn.ParentOf(pid) == parent {
-			_ = syscall.Kill(pid, signal)
-		}
+	for _, pid := range childrenByParent()[p.PID()] {
+		_ = syscall.Kill(pid, signal)
 	}
 }
 

@@ -12,9 +12,11 @@ import (
 
 // Impairment is what a relay does to the data in one direction.
 type Impairment struct {
-	Drop  bool // hold data until the impairment ends, as TCP retransmission does
-	Reset bool // reset each connection that carries data
-	Delay time.Duration
+	Drop   bool // hold data until the impairment ends, as TCP retransmission does
+	Reset  bool // reset each connection that carries data
+	Delay  time.Duration
+	Jitter func() time.Duration // further delay of each segment; called concurrently
+	Rate   int                  // bytes per second and connection; 0 is unlimited
 }
 
 // Relay is a TCP link that can be impaired in each direction. It always accepts
@@ -24,9 +26,11 @@ type Relay struct {
 
 	target string
 
-	mu      sync.Mutex
-	current [2]Impairment // requests, responses
-	changed chan struct{} // closed when current changes
+	mu       sync.Mutex
+	current  [2]Impairment   // requests, responses
+	changed  chan struct{}   // closed when current changes
+	epoch    context.Context // of the open connections
+	endEpoch context.CancelFunc
 }
 
 // Relay starts a relay to target, which runs until the test ends.
@@ -35,6 +39,7 @@ func (s *System) Relay(target string) *Relay {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	Must(s.t, err)
 	r := &Relay{Address: listener.Addr().String(), target: target, changed: make(chan struct{})}
+	r.epoch, r.endEpoch = context.WithCancel(context.Background())
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	all.Go(func() {
@@ -63,12 +68,24 @@ func (r *Relay) Impair(requests, responses Impairment) {
 	r.changed = make(chan struct{})
 }
 
+// Disconnect resets the open connections, idle ones too.
+func (r *Relay) Disconnect() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.endEpoch()
+	r.epoch, r.endEpoch = context.WithCancel(context.Background())
+}
+
 func (r *Relay) serve(ctx context.Context, client *net.TCPConn) {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
+	r.mu.Lock()
+	forget := context.AfterFunc(r.epoch, abort)
+	r.mu.Unlock()
+	defer forget()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", r.target)
 	if err != nil {
-		r.await(ctx, 1, time.Now()) // the refusal is a response
+		r.await(ctx, 1, segment{sent: time.Now()}) // the refusal is a response
 		reset(client)
 		return
 	}
@@ -112,7 +129,7 @@ func (r *Relay) forward(ctx context.Context, abort func(), direction int, from, 
 		}
 	}()
 	for s := range inFlight {
-		if !r.await(ctx, direction, s.sent) {
+		if !r.await(ctx, direction, s) {
 			abort()
 			return
 		}
@@ -128,13 +145,21 @@ func (r *Relay) forward(ctx context.Context, abort func(), direction int, from, 
 }
 
 // await waits until a segment may be delivered. It returns false for a reset.
-func (r *Relay) await(ctx context.Context, direction int, sent time.Time) bool {
+func (r *Relay) await(ctx context.Context, direction int, s segment) bool {
+	dequeued := time.Now()
 	for ctx.Err() == nil {
 		r.mu.Lock()
 		impairment, changed := r.current[direction], r.changed
 		r.mu.Unlock()
+		left := time.Until(s.sent.Add(impairment.Delay))
+		if impairment.Jitter != nil {
+			left += impairment.Jitter()
+		}
+		if impairment.Rate > 0 {
+			left = max(left, time.Duration(len(s.data))*time.Second/time.Duration(impairment.Rate)-time.Since(dequeued))
+		}
 		var due <-chan time.Time
-		switch left := time.Until(sent.Add(impairment.Delay)); {
+		switch {
 		case impairment.Reset:
 			return false
 		case impairment.Drop:
@@ -145,6 +170,7 @@ func (r *Relay) await(ctx context.Context, direction int, sent time.Time) bool {
 		}
 		select {
 		case <-due:
+			return true
 		case <-changed:
 		case <-ctx.Done():
 		}

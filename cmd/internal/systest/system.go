@@ -5,11 +5,13 @@ package systest
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +23,30 @@ import (
 // Patience limits waits that only a broken program exhausts. It is three times
 // the longest reconnect backoff.
 const Patience = 90 * time.Second
+
+// waitLimit is for the harness's own waits, which may span several retries.
+const waitLimit = 2 * Patience
+
+// Exit codes of the programs.
+const (
+	ExitFailed      = 1
+	ExitUsage       = 2
+	ExitConfig      = 3
+	ExitRefused     = 4
+	ExitInterrupted = 130
+)
+
+// Repeat reports whether REPEAT is set, which makes fault tests run more rounds.
+var Repeat = os.Getenv("REPEAT") != ""
+
+// Long skips the test under -short, and otherwise runs it in parallel.
+func Long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+}
 
 // Tool returns the path of a program on PATH, or skips the test.
 func Tool(t testing.TB, name string) string {
@@ -97,6 +123,21 @@ func (s *System) Run(program string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
+// Exec runs a command with additional environment variables, and returns both
+// output streams and the exit code. It fails the test if the command hangs.
+func (s *System) Exec(env []string, program string, args ...string) (output string, code int) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), waitLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir, cmd.Env, cmd.WaitDelay = s.dir, slices.Concat(s.env, env), Patience
+	out, err := cmd.CombinedOutput()
+	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && (!exited || ctx.Err() != nil) {
+		s.t.Fatalf("%s %q: %v\n%s", program, args, errors.Join(ctx.Err(), err), out)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
 // Must fails the test if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
@@ -105,23 +146,25 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Eventually polls until check returns nil, and fails the test after Patience.
+// Eventually polls until check returns nil, and fails the test after three minutes.
+// It polls less often if check is slow, such as one that runs a command.
 func Eventually(t testing.TB, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(Patience)
-	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 250*time.Millisecond) {
+	deadline := time.Now().Add(waitLimit)
+	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
+		start := time.Now()
 		err := check()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("after %s: %v", Patience, err)
+		if start.After(deadline) {
+			t.Fatalf("after %s: %v", waitLimit, err)
 		}
-		time.Sleep(wait)
+		time.Sleep(min(max(wait, 8*time.Since(start)), 250*time.Millisecond))
 	}
 }
 
-// Until polls until ok returns true, and fails the test after Patience. what
+// Until polls until ok returns true, as Eventually does. what
 // completes the message "waiting for".
 func Until(t testing.TB, what string, ok func() bool) {
 	t.Helper()

@@ -230,13 +230,3 @@ func (d *deployment) background(tasks ...func(context.Context)) (stop func()) {
 		all.Wait()
 	}
 }
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -85,7 +86,7 @@ func TestGunicornSurvivesAHostOutageLongerThanItsCertificate(t *testing.T) {
 	defer traffic.Wait()
 	defer cancel()
 	traffic.Go(func() {
-		for sleep(ctx, 25*time.Millisecond) {
+		for delay.Sleep(ctx, 25*time.Millisecond) == nil {
 			responses[call()]++
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -81,7 +82,7 @@ func (d *deployment) traffic() (tasks []func(context.Context)) {
 			tasks = append(tasks, func(ctx context.Context) {
 				var all sync.WaitGroup
 				defer all.Wait()
-				for sleep(ctx, requestInterval) {
+				for delay.Sleep(ctx, requestInterval) == nil {
 					all.Go(func() { d.send(caller, service) })
 				}
 			})
@@ -96,7 +97,7 @@ func (d *deployment) probes() []func(context.Context) {
 	for _, i := range d.history.instances {
 		tasks = append(tasks, func(ctx context.Context) {
 			for last := false; !last; {
-				last = !sleep(ctx, probeInterval) // one probe follows the last request
+				last = delay.Sleep(ctx, probeInterval) != nil // one probe follows the last request
 				start := d.history.now()
 				_, body, err := fetch(d.addresses[i.name], i.service, "/", probeTimeout)
 				d.history.probed(i.name, probe{span: span{start: start}, ok: body == i.name, hung: timedOut(err)})
@@ -112,7 +113,7 @@ func (d *deployment) watchScheduler(ctx context.Context) {
 	for {
 		start, runnable := d.history.now(), 0
 		for range samples {
-			if !sleep(ctx, interval) {
+			if delay.Sleep(ctx, interval) != nil {
 				return
 			}
 			runnable += runnableThreads()
@@ -132,7 +133,7 @@ func runnableThreads() (n int) {
 
 // watchRollouts polls one host at a time, so that it sees states in their true order.
 func (d *deployment) watchRollouts(ctx context.Context) {
-	for host := 0; sleep(ctx, 500*time.Millisecond); {
+	for host := 0; delay.Sleep(ctx, 500*time.Millisecond) == nil; {
 		for _, service := range services {
 			start := d.history.now()
 			if status, err := d.status(d.Hosts[host], service); err == nil {
