@@ -1,11 +1,12 @@
-// Package builtin lists the plugins that are part of the host program. They run
-// as processes like all others: the program starts itself again under a hidden
-// argument, and [Dispatch], the first statement of its main, turns that process
-// into the plugin.
+// Package builtin lists the plugins that are compiled into the host, which loads them
+// with [All]. Like external plugins, they run as separate processes: the host executes
+// its own binary with a hidden argument, and [Dispatch], the first call in main, runs
+// the plugin in that process.
 package builtin
 
 import (
 	"context"
+	"strings"
 
 	execanalysis "github.com/dodona-project/dodona/builtin/analysis/exec"
 	"github.com/dodona-project/dodona/builtin/analysis/httpjson"
@@ -27,10 +28,11 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
-// version is that of every built-in: they are released with the host.
-const version = "0.1.0"
+// version is the host's version, because built-in plugins are released with it.
+var version = strings.TrimPrefix(buildinfo.Version(), "v")
 
 // ProbeAllow is the environment variable that lets the built-in probes check
 // addresses that they refuse by default: loopback, link-local, metadata.

@@ -6,8 +6,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
-// Version is the version that the host reports if its build recorded none.
-const Version = "0.1.0"
+// Version is the version of the host's source. It ends in -dev between releases.
+const Version = "0.3.0-dev"
 
 // buildVersion is reported to operators, plugins and other hosts.
-var buildVersion = strings.TrimPrefix(buildinfo.VersionOr(Version), "v")
+var buildVersion = strings.TrimPrefix(buildinfo.Version(), "v")

@@ -3,17 +3,25 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 )
 
-// resolveVersion validates the given version or, if it is empty, derives one as the go
-// command does: the commit's tag or a pseudo-version, with +dirty for local changes.
+const (
+	sourceVersionFile = "sdk/internal/version/version.go"
+	maxVersionLength  = 64 // built-in plugins report the version, and the host rejects longer ones
+)
+
+var sourceVersion = regexp.MustCompile(`(?m)^const Source = "(\d+\.\d+\.\d+)(-dev)?"$`)
+
+// resolveVersion validates the given version. If that is empty, it returns the tag of an
+// unmodified checkout, or else a development version.
 func resolveVersion(given string) (version string, committed time.Time, err error) {
 	head := git("log", "-1", "--no-show-signature", "--format=%H %cI")
 	committed = time.Now().Truncate(time.Second)
@@ -25,25 +33,42 @@ func resolveVersion(given string) (version string, committed time.Time, err erro
 	switch {
 	case given != "":
 		version = "v" + strings.TrimPrefix(given, "v")
-		if semver.Canonical(version)+semver.Build(version) != version {
-			return "", committed, fmt.Errorf("VERSION must be a semantic version such as 1.2.3 or 1.2.3-rc.1, got %q", given)
+		if semver.Canonical(version)+semver.Build(version) != version || len(version[1:]) > maxVersionLength {
+			return "", committed, fmt.Errorf("VERSION must be a semantic version such as 1.2.3 or 1.2.3-rc.1, of at most %d bytes, got %q", maxVersionLength, given)
 		}
 	case len(head) != 2:
 		return "", committed, errors.New("cannot read the version from git; set VERSION")
 	default:
-		if version = highestTag("--points-at"); version == "" {
-			version = module.PseudoVersion("", highestTag("--merged"), committed, head[0][:12])
+		dirty := len(git("status", "--porcelain")) > 0
+		if version = highestTag(); version == "" || dirty {
+			if version, err = developmentVersion(committed, head[0]); err != nil {
+				return "", committed, err
+			}
 		}
-		if len(git("status", "--porcelain")) > 0 {
+		if dirty {
 			version += "+dirty"
 		}
 	}
 	return version[1:], committed.UTC(), nil
 }
 
-// highestTag returns the highest version tag with that relation to HEAD, or "".
-func highestTag(relation string) string {
-	tags := slices.DeleteFunc(git("tag", relation, "HEAD"), func(tag string) bool { return semver.Canonical(tag) != tag })
+// developmentVersion has the form that buildinfo gives a plain go build. The time comes
+// first, so that package managers sort development builds by age.
+func developmentVersion(committed time.Time, commit string) (string, error) {
+	text, err := os.ReadFile(sourceVersionFile)
+	if err != nil {
+		return "", err
+	}
+	match := sourceVersion.FindSubmatch(text)
+	if match == nil {
+		return "", fmt.Errorf("%s declares no version", sourceVersionFile)
+	}
+	return fmt.Sprintf("v%s-dev.%s-%.12s", match[1], committed.UTC().Format("20060102150405"), commit), nil
+}
+
+// highestTag returns the highest version tag of HEAD, or "".
+func highestTag() string {
+	tags := slices.DeleteFunc(git("tag", "--points-at", "HEAD"), func(tag string) bool { return semver.Canonical(tag) != tag })
 	return slices.MaxFunc(append(tags, ""), semver.Compare)
 }
 

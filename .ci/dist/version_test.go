@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 func TestVersion(t *testing.T) {
@@ -27,18 +28,24 @@ func TestVersion(t *testing.T) {
 
 	run("init")
 	expect("v1.2.3-rc.1", "1.2.3-rc.1")
-	for _, invalid := range []string{"", "1.2", "latest", "1.2.3 -X a=b", "../1.2.3"} {
+	for _, invalid := range []string{"", "1.2", "latest", "1.2.3 -X a=b", "../1.2.3", "1.2.3-" + strings.Repeat("a", 59)} {
 		expect(invalid, "")
 	}
-	run("commit --allow-empty -m one")
-	expect("", "0.0.0-20260102020405-"+hash())
+	if err := os.CopyFS(".", fstest.MapFS{sourceVersionFile: {Data: []byte(`const Source = "1.11.0-dev"`)}}); err != nil {
+		t.Fatal(err)
+	}
+	run("add .")
+	run("commit -m one")
+	expect("", "1.11.0-dev.20260102020405-"+hash())
 	for _, tag := range []string{"v1.9.0", "v1.10.0", "v3", "nightly"} {
 		run("tag " + tag)
 	}
 	expect("", "1.10.0")
-	run("commit --allow-empty -m two")
 	if err := os.WriteFile("new.go", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expect("", "1.10.1-0.20260102020405-"+hash()+"+dirty")
+	expect("", "1.11.0-dev.20260102020405-"+hash()+"+dirty")
+	run("add .")
+	run("commit -m two")
+	expect("", "1.11.0-dev.20260102020405-"+hash())
 }

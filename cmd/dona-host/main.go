@@ -153,7 +153,7 @@ func parse(flags *flag.FlagSet, args, environ []string, stdout, stderr io.Writer
 		return "", nil, true, exitUsage
 	}
 	if *version {
-		_, _ = fmt.Fprintln(stdout, "dona-host", buildinfo.VersionOr(host.Version))
+		_, _ = fmt.Fprintln(stdout, "dona-host", buildinfo.Version())
 		return "", nil, true, exitOK
 	}
 	given = map[string]string{}
