@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/memusage"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
@@ -78,7 +79,7 @@ func wrong(key, format string, args ...any) error {
 func (h *Host) edge() api.Options {
 	return api.Options{
 		Dev: h.config.Dev, Plaintext: h.config.Plaintext && !h.config.Dev, Identity: h.identity, TrustDomain: h.domain, Environment: h.config.Environment,
-		Revocations: h.revocations, Caps: api.Caps(h.config.Caps), Bounds: h.bounds(), Memory: memory, Health: h.health, Logger: h.log.Named("api"), HostAdmin: h.admin(),
+		Revocations: h.revocations, Caps: api.Caps(h.config.Caps), Bounds: h.bounds(), Memory: memusage.Read, Health: h.health, Logger: h.log.Named("api"), HostAdmin: h.admin(),
 	}
 }
 

@@ -1,4 +1,6 @@
-package host
+// Package memusage measures the memory that the process needs. Package host passes it
+// to the API, which sheds load near the limit.
+package memusage
 
 import (
 	"math"
@@ -6,19 +8,19 @@ import (
 	"runtime/metrics"
 )
 
-// inUse are what the Go runtime cannot give back: what the last collection found
-// alive, stacks, and its own. What a next collection frees is not part of it, so a
-// heap that may grow to its limit is not taken for one that has to.
+// inUse lists the memory that the Go runtime cannot release: the live heap as of the last
+// collection, stacks and runtime metadata. Garbage is excluded, so that a heap which is
+// merely allowed to grow to the limit is not mistaken for one that needs to.
 var inUse = []string{
 	"/gc/heap/live:bytes", "/memory/classes/heap/stacks:bytes", "/memory/classes/os-stacks:bytes", "/memory/classes/other:bytes",
 	"/memory/classes/metadata/mcache/inuse:bytes", "/memory/classes/metadata/mspan/inuse:bytes", "/memory/classes/metadata/other:bytes",
 	"/memory/classes/profiling/buckets:bytes",
 }
 
-// memory is what this process needs, and what it may; 0 = all it wants.
-func memory() (used, limit uint64) {
-	most := debug.SetMemoryLimit(-1)
-	if most == math.MaxInt64 {
+// Read returns the bytes in use and the Go memory limit. Both are 0 if there is no limit.
+func Read() (used, limit uint64) {
+	setting := debug.SetMemoryLimit(-1)
+	if setting == math.MaxInt64 {
 		return 0, 0
 	}
 	samples := make([]metrics.Sample, len(inUse))
@@ -31,5 +33,5 @@ func memory() (used, limit uint64) {
 			used += s.Value.Uint64()
 		}
 	}
-	return used, uint64(most)
+	return used, uint64(setting)
 }
