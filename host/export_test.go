@@ -11,9 +11,9 @@ import (
 
 // FindProxies has a check find proxies as available.
 func FindProxies(ctx context.Context, h *Host, all []*controlplanev1.ProxyStatus) error {
-	return h.store.Update(ctx, store.Soft, func(tx store.Tx) error {
+	return h.store.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		for _, p := range all {
-			if err := h.pool.Find(tx, p.Proxy.ProxyId, ownership.Finding{State: ownership.Available, AtMs: tx.Now().UnixMilli()}); err != nil {
+			if err := h.planes.pool.Find(tx, p.Proxy.ProxyId, ownership.Finding{State: ownership.Available, AtMs: tx.Now().UnixMilli()}); err != nil {
 				return err
 			}
 		}

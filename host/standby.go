@@ -4,190 +4,183 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/internal/auditjobs"
+	"github.com/dodona-project/dodona/host/internal/loop"
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// standByLook is how often a host that waits looks whether its store can be used.
-const standByLook = 100 * time.Millisecond
+const (
+	standbyPoll  = 100 * time.Millisecond // between attempts to use the store
+	standbyDrain = time.Second            // for calls in flight when standby ends
+)
 
-// standByDrain is how long calls have to end when the wait is over.
-const standByDrain = time.Second
-
-// ask finds out from the store what the host has to know before it can serve. What was
-// found stays when the rest fails, so that it can be called again.
-func (h *Host) ask(ctx context.Context) (err error) {
+// loadState reads or creates what the host needs from the store before it can serve.
+// Completed steps keep their results, so it can be called again after an error.
+func (h *Host) loadState(ctx context.Context) (err error) {
 	ctx = store.WithPriority(ctx, store.Critical) // a host must start on a full store
-	if h.shared() {                               // nothing is written to one that cannot be used
-		if err := h.store.View(ctx, func(store.ReadTx) error { return nil }); err != nil {
+	if h.store.Shared {                           // do not write to a store that is unusable
+		if err := h.store.Store.View(ctx, func(store.ReadTx) error { return nil }); err != nil {
 			return err
 		}
 	}
-	if err := h.cluster.Claim(ctx); err != nil {
+	if err := h.store.Cluster.Claim(ctx); err != nil {
 		return err
 	}
 	if h.signer == nil {
-		if err := h.openSigner(ctx); err != nil {
+		if h.signer, err = auditjobs.OpenSigner(ctx, h.config, h.store, h.log); err != nil {
 			return err
 		}
 	}
-	if err := h.openIssuer(ctx, ""); err != nil {
+	if err := h.identity.OpenIssuer(ctx, h.store, ""); err != nil {
 		return err
 	}
-	if err := h.issueIdentity(ctx); err != nil {
+	if err := h.identity.IssueSVID(ctx, h.store); err != nil {
 		return err
 	}
-	h.lost, err = h.cluster.FindLost(ctx)
+	h.lost, err = h.store.Cluster.FindLost(ctx)
 	return err
 }
 
-// passes reports whether an error of the store at the start is waited out: a shared one
-// may be away, slow, full or foreign, and be none of it later.
-func (h *Host) passes(err error) bool {
-	if !h.shared() {
+// isTransient reports whether to retry after a store error at startup. A shared store can
+// recover from being unavailable, slow, full or foreign.
+func (h *Host) isTransient(err error) bool {
+	if !h.store.Shared {
 		return false
 	}
-	for _, passing := range []error{store.ErrUnavailable, store.ErrForeign, store.ErrUnknown, store.ErrFull, context.DeadlineExceeded} {
-		if errors.Is(err, passing) {
+	for _, transient := range []error{store.ErrUnavailable, store.ErrForeign, store.ErrUnknown, store.ErrFull, context.DeadlineExceeded} {
+		if errors.Is(err, transient) {
 			return true
 		}
 	}
 	return false
 }
 
-// patiently does what asks the store until it is done, fails for good, or ctx ends.
-func (h *Host) patiently(ctx context.Context, do func(ctx context.Context) error) error {
-	for told := false; ; told = true {
+// retryTransient calls do until it succeeds, fails permanently or ctx ends.
+func (h *Host) retryTransient(ctx context.Context, do func(ctx context.Context) error) error {
+	for logged := false; ; logged = true {
 		err := do(ctx)
-		if err == nil || !h.passes(err) || ctx.Err() != nil {
+		if err == nil || !h.isTransient(err) || ctx.Err() != nil {
 			return err
 		}
-		if !told {
+		if !logged {
 			h.log.Warn("waiting for the store", "reason", err)
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(standByLook):
+		case <-time.After(standbyPoll):
 		}
 	}
 }
 
-// waitFor keeps why the host waits for its store, and logs the first reason.
-func (h *Host) waitFor(err error) {
+// setWaiting records why the host is waiting for its store, and logs the first reason.
+func (h *Host) setWaiting(err error) {
 	text := err.Error()
-	if h.waits.Swap(&text) == nil {
+	if h.waitReason.Swap(&text) == nil {
 		h.log.Warn("waiting for the store", "reason", text)
 	}
 }
 
-// waiting is what is wrong with a host that waits for its store, beside the state of that.
-func (h *Host) waiting() (lines []string) {
-	if why := h.waits.Load(); why != nil && h.store.Info().State == "ready" {
-		lines = append(lines, "the host is waiting for its store: "+*why)
+// waiting describes why the host is on standby, if it is.
+func (h *Host) waiting() []string {
+	if reason := h.waitReason.Load(); reason != nil {
+		return []string{"the host is waiting for its store: " + *reason}
 	}
-	return lines
+	return nil
 }
 
-// standBy serves what needs no store until the store can be used: an operator sees
-// what it waits for, and can adopt a foreign one, also when no host has it open. It
-// returns false when ctx has ended or a server failed.
-func (h *Host) standBy(ctx context.Context) (goOn bool, err error) {
-	// The servers close what they serve on: what comes after them goes on with another
-	// handle of it, so that nobody else can take the address meanwhile.
-	grpcAfter, err := again(h.grpcListener)
+// storeAlarms omits standby unless the store is ready, because any other state explains it.
+func (h *Host) storeAlarms() (lines []string) {
+	if h.store.Store.Info().State == "ready" {
+		lines = h.waiting()
+	}
+	return append(lines, h.store.SpaceAlarms()...)
+}
+
+// standby serves the APIs that need no store until the store is usable. An operator can
+// then see why the host is waiting, and adopt a foreign store even if no other host is
+// serving. It returns false if ctx ends or on an error.
+func (h *Host) standby(ctx context.Context) (ready bool, err error) {
+	// The standby servers close their listeners. The final servers use duplicates, so that
+	// no other process can bind the addresses in between.
+	nextGRPC, err := dupListener(h.grpcListener)
 	if err != nil {
 		return false, err
 	}
-	httpAfter, err := again(h.httpListener)
+	nextHTTP, err := dupListener(h.httpListener)
 	if err != nil {
-		_ = grpcAfter.Close()
+		_ = nextGRPC.Close()
 		return false, err
 	}
 	defer func() {
-		if !goOn {
-			_ = grpcAfter.Close()
-			_ = httpAfter.Close()
+		if !ready {
+			_ = nextGRPC.Close()
+			_ = nextHTTP.Close()
 		}
 	}()
-	failed := make(chan error, 2)
-	end := func() { _ = h.grpcListener.Close(); _ = h.httpListener.Close() }
+	stopServing := func() { _ = h.grpcListener.Close(); _ = h.httpListener.Close() }
 	var noIdentity error
-	if h.secured() && h.identity == nil {
-		noIdentity = h.issueOfflineIdentity(ctx)
-		h.http = h.newHTTP(h.allRoutes())
+	if h.identity.MTLS() && h.identity.Source() == nil {
+		noIdentity = h.identity.IssueOfflineSVID(ctx, h.store)
 	}
-	if own := h.own; own != nil {
-		renewing, stop := context.WithCancel(ctx)
-		var renewal sync.WaitGroup
-		renewal.Go(func() { _ = own.run(renewing) })
-		defer renewal.Wait()
-		defer stop()
-	}
+	renewal := h.identity.RenewalLoops()
+	failed := make(chan error, len(renewal)+2) // and the two servers
+	renewing, stopRenewing := context.WithCancel(ctx)
+	waitForRenewal := loop.Start(renewing, renewal, failed)
+	defer waitForRenewal()
+	defer stopRenewing()
 	if noIdentity != nil {
 		h.log.Warn("cannot accept connections until the store is available, because issuing the host identity requires it; if the store is foreign and no host is serving, stop this one and run dona-host adopt", "error", noIdentity)
 	} else {
-		server, err := h.openEdge(h.edge())
+		edge, err := api.NewEdge(h.apiOptions())
 		if err != nil {
 			return false, err
 		}
+		h.http.Mount(edge, nil, nil)
 		var serving sync.WaitGroup
-		serving.Go(func() { failed <- server.Serve(h.grpcListener) })
-		serving.Go(func() { failed <- h.serveHTTP(h.httpListener) })
-		end = func() {
-			drain(server, standByDrain) // an operator's call that ended the wait is under way
-			h.stopHTTP()
+		serving.Go(func() { failed <- edge.GRPC.Serve(h.grpcListener) })
+		h.http.Start(h.httpListener, h.identity.HTTPServerTLS(), failed)
+		stopServing = func() {
+			drain(edge.GRPC, standbyDrain) // the call that ended the wait may still be in flight
+			h.http.Stop()
 			serving.Wait()
 		}
 	}
-	if err := h.announce(); err != nil {
-		end()
+	if err := h.writeAddressFile(nil); err != nil {
+		stopServing()
 		return false, err
 	}
-	tick := time.NewTicker(standByLook)
+	tick := time.NewTicker(standbyPoll)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		err := h.ask(ctx)
+		err := h.loadState(ctx)
 		if err == nil {
 			break
 		}
-		if !h.passes(err) && ctx.Err() == nil {
-			end()
-			h.withdraw()
+		if !h.isTransient(err) && ctx.Err() == nil {
+			stopServing()
+			h.removeAddressFile()
 			return false, err
 		}
-		h.waitFor(err)
+		h.setWaiting(err)
 		select {
 		case <-ctx.Done():
 		case err := <-failed:
-			end()
+			stopServing()
 			return false, fmt.Errorf("serve while waiting for the store: %w", err)
 		case <-tick.C:
 		}
 	}
-	end()
+	stopServing()
 	if ctx.Err() != nil {
-		h.withdraw()
+		h.removeAddressFile()
 		return false, nil
 	}
-	h.waits.Store(nil)
-	h.grpcListener, h.httpListener = grpcAfter, httpAfter
+	h.waitReason.Store(nil)
+	h.grpcListener, h.httpListener = nextGRPC, nextHTTP
 	return true, nil
-}
-
-// again is another handle of a TCP listener: closing the one leaves the other open.
-func again(l net.Listener) (net.Listener, error) {
-	tcp, ok := l.(*net.TCPListener)
-	if !ok {
-		return nil, fmt.Errorf("%T is not a TCP listener", l)
-	}
-	file, err := tcp.File()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = file.Close() }()
-	return net.FileListener(file)
 }

@@ -1,0 +1,148 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/delivery"
+	"github.com/dodona-project/dodona/host/internal/auditjobs"
+	"github.com/dodona-project/dodona/host/internal/loop"
+	"github.com/dodona-project/dodona/host/internal/notify"
+	"github.com/dodona-project/dodona/host/internal/pluginadapter"
+	"github.com/dodona-project/dodona/host/internal/servicejobs"
+	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/pool/supply"
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins/analysis"
+)
+
+// planes holds what Run needs to start and stop the service and egress planes. Their other
+// components are reachable only through the loops and the API.
+type planes struct {
+	sessions   *session.Registry
+	feeds      *snapshot.Feeds
+	pool       *pool.Pool
+	strategies *pluginadapter.Strategies
+	loops      []loop.Loop
+}
+
+// wire creates both planes and their API. It requires the results of loadState, and does
+// not access the store.
+func (h *Host) wire() error {
+	c, st := h.config, h.store
+	p := &planes{strategies: pluginadapter.NewStrategies(h.plugins.Host)}
+	probes, analyzers := pluginadapter.NewProbes(h.plugins.Host), analysis.New(h.plugins.Host)
+
+	actions := audit.Guard(st.Store) // for writes that carry an audit entry
+	plane := service.New(actions, st.Audit, st.HostID)
+	auditJobs, err := auditjobs.New(auditjobs.Options{
+		Config: c, Store: st, Signer: h.signer, Services: plane.Services, PeerCredentials: h.identity.PeerCredentials(),
+		Alarms: &h.alarms, Logger: h.log, Registerer: h.metrics,
+	})
+	if err != nil {
+		return err
+	}
+	plans := service.NewPlanner(plane, p.strategies, h.log.Named("planner"))
+
+	// The supplier and the check broker depend on the pool, and it on them, so it gets
+	// holders that are filled in afterwards.
+	var supplier struct{ *supply.Supplier }
+	var checks struct{ *check.Broker }
+	p.pool = pool.New(pool.Options{
+		Store: actions, Audit: st.Audit, HostID: st.HostID, Secrets: &supplier, Sources: &supplier, Compiler: p.strategies,
+		Strategy: p.strategies.Validate, Probe: probes.ValidateIfInstalled, Checks: &checks, CheckInterval: c.CheckInterval,
+		MaxCounters: c.ControlPlane.MaxRuntimeCounters, Logger: h.log.Named("pool"), Registerer: h.metrics,
+	})
+	if supplier.Supplier, err = h.newSupplier(p.pool); err != nil {
+		return err
+	}
+	tokens, err := h.openExtractionTokens()
+	if err != nil {
+		return err
+	}
+	checks.Broker = check.New(check.Options{
+		Store: st.Store, Planes: map[string]check.Plane{service.CheckPlane: plane, pool.CheckPlane: p.pool},
+		Rules: check.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim,
+		Logger: h.log.Named("checks"), Registerer: h.metrics,
+	})
+	checker := check.NewChecker(checks.Broker, probes, check.InsidePrefix+st.HostID)
+
+	p.sessions, err = session.New(session.Options{
+		Store: store.Prioritized(st.Store, store.Critical), Plane: plane, PlaneName: "service", Host: st.HostID, Shared: st.Shared,
+		Heartbeat: c.Heartbeat, Restart: c.RestartGrace, Logger: h.log.Named("session"), Registerer: h.metrics,
+	})
+	if err != nil {
+		return err
+	}
+	p.feeds, err = snapshot.New(snapshot.Options{
+		Store: st.Store, Source: plane.Source(), OnRewind: h.alarmRewind, Lost: h.lost, Grace: c.RestartGrace,
+		OnLost: func(service string) error { return plane.Renew(context.Background(), service) },
+		Logger: h.log.Named("snapshot"), Registerer: h.metrics,
+	})
+	if err != nil {
+		return err
+	}
+	notifier := notify.New(notify.Options{
+		Config: h.receivers, Store: st.Store, Cluster: st.Cluster, HostID: st.HostID,
+		Alarms: &h.alarms, Active: h.activeAlarms, Logger: h.log.Named("notify"), Registerer: h.metrics,
+	})
+	var deployments *delivery.Controller
+	rollouts := rollout.New(rollout.Options{
+		Store: actions, Service: plane, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,
+		Heartbeat: c.Heartbeat, Logger: h.log, Registerer: h.metrics, Changed: notifier.RolloutChanged,
+		Ended: func(tx store.Tx, service string, end rollout.End) error {
+			return deployments.RolloutEnded(tx, service, end)
+		},
+	})
+	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
+	deployments = delivery.New(delivery.Options{
+		Store: actions, Plane: plane, Audit: st.Audit, Rollouts: rollouts, HostID: st.HostID, Logger: h.log, Registerer: h.metrics,
+	})
+	control := &api.ControlPlane{
+		Store: st.Store, Audit: st.Audit, Plane: plane, Sessions: p.sessions, Feeds: p.feeds, Rollouts: rollouts, Delivery: deployments,
+		Reports:  service.NewReports(plane, rollouts, time.Now, h.metrics),
+		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
+		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
+		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
+	}
+
+	h.alarms.Poll("plugins", h.plugins.QuarantineAlarms)
+	h.alarms.Poll("audit", st.Audit.Damaged)
+	h.alarms.Poll("rollout", rollouts.Alarms)
+	h.alarms.Poll("snapshot", p.feeds.Alarms)
+	h.alarms.Poll("check", checks.Alarms)
+	h.alarms.Poll("supply", supplier.Problems)
+	h.alarms.Poll("pool", p.pool.Alarms)
+	if issuer := h.identity.Issuer(); issuer != nil {
+		h.alarms.Poll("identity", issuer.Alarms)
+	}
+	h.alarms.Poll("adoption", st.Cluster.Monitor.Alarms)
+
+	p.loops = slices.Concat([]loop.Loop{
+		loop.New("sessions", p.sessions.Run),
+		loop.Critical("rollouts", rollouts.Run),
+		loop.New("rollout series", rollouts.RunSampler),
+		loop.New("notifications", notifier.Run),
+		loop.Critical("deployments", deployments.Run),
+		loop.New("sharing", control.EndShutOut),
+		loop.New("planner", plans.Run),
+		loop.New("checks", checks.Run),
+		loop.New("checker", checker.Run),
+		loop.New("pool", p.pool.Run),
+		loop.New("supply", supplier.Run),
+		loop.New("reports", control.Reports.Run),
+		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
+	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
+		Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,
+	}))
+	h.planes = p
+	return h.openAPI(control, checks.Broker, p.pool, tokens)
+}
