@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 )
 
 var xdsMethods = []string{
@@ -88,12 +90,8 @@ func (r *Relay) serve(method string, client grpc.ServerStream) error {
 		if accepted || triedAll && time.Now().After(giveUp) {
 			return err
 		}
-		if triedAll {
-			select {
-			case <-ctx.Done():
-				return err
-			case <-time.After(retryPause/2 + rand.N(retryPause)):
-			}
+		if triedAll && delay.Sleep(ctx, retryPause/2+rand.N(retryPause)) != nil {
+			return err
 		}
 	}
 }

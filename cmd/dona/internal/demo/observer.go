@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,10 +58,7 @@ func (o *observer) watch(ctx context.Context, control donav1.ControlPlaneClient)
 				o.note(reply)
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		_ = delay.Sleep(ctx, 100*time.Millisecond) // the loop checks ctx
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/spawn"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -239,7 +240,7 @@ func (s *stage) hostRestart(ctx context.Context) error {
 	died := time.Now()
 	start := s.traffic.totals()
 	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the host is down", pid)))
-	if err := sleep(ctx, hostAway); err != nil {
+	if err := delay.Sleep(ctx, hostAway); err != nil {
 		return err
 	}
 	now := s.traffic.totals()
@@ -295,14 +296,5 @@ func (s *stage) badCanary(ctx context.Context) error {
 	s.facts.rolledBack = time.Now()
 	s.facts.sinceRollback = s.traffic.totals().requests
 	s.story.tell("v3 is %s; quarantined: %s", render.State(reply.GetRollout().GetState()), strings.Join(reply.GetConfig().GetQuarantinedVariants(), ", "))
-	return sleep(ctx, time.Second)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
+	return delay.Sleep(ctx, time.Second)
 }

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -131,10 +132,8 @@ func (v Variant) accepted(ctx context.Context, registered []*dona.Registration, 
 func (v Variant) handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		wait := time.Duration(float64(v.Latency) * (0.5 + rand.Float64()))
-		select {
-		case <-r.Context().Done():
+		if delay.Sleep(r.Context(), wait) != nil {
 			return
-		case <-time.After(wait):
 		}
 		w.Header().Set("X-Variant", v.Name)
 		if rand.IntN(100) < v.ErrorPercent {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/host/spawn"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -184,10 +185,8 @@ func (r *runner) poll(ctx context.Context, step func() (done bool, err error)) e
 		if done, err := step(); done || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollInterval):
+		if err := delay.Sleep(ctx, pollInterval); err != nil {
+			return err
 		}
 	}
 }
