@@ -2,31 +2,36 @@ package cli
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/loopback"
 )
 
-// testApp is a run of the program without a process of its own.
-func testApp(env map[string]string) (a *app, out, errOut *bytes.Buffer) {
+// testApp returns an App that runs in this process and writes to buffers.
+func testApp(env map[string]string) (a *cliapp.App, out, errOut *bytes.Buffer) {
 	out, errOut = &bytes.Buffer{}, &bytes.Buffer{}
-	getenv := func(name string) string { return env[name] }
-	a = &app{stdin: strings.NewReader(""), out: out, errOut: errOut, getenv: getenv, now: time.Now}
-	a.screen = terminal.New(out, getenv)
-	return a, out, errOut
+	return cliapp.New(strings.NewReader(""), out, errOut, func(name string) string { return env[name] }), out, errOut
 }
 
-// leaves are the commands that do something, by the words that call them.
+// unreachableHost returns an environment whose host does not listen.
+func unreachableHost(t *testing.T) map[string]string {
+	address, err := loopback.Free()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return map[string]string{"DONA_HOST": address, "DONA_BOOTSTRAP": address}
+}
+
+// leaves returns the commands without subcommands, by their path.
 func leaves(t *testing.T) map[string]*cobra.Command {
 	t.Helper()
 	a, _, _ := testApp(nil)
@@ -40,15 +45,15 @@ func leaves(t *testing.T) map[string]*cobra.Command {
 			walk(sub)
 		}
 	}
-	walk(a.root())
+	walk(rootCommand(a, false))
 	if len(all) < 30 {
 		t.Fatalf("there are only %d commands", len(all))
 	}
 	return all
 }
 
-// needed are flags that a command does not go without.
-var needed = map[string]string{
+// requiredFlags are the flags that each command requires.
+var requiredFlags = map[string]string{
 	"segment set":       "--no-match",
 	"rollout start":     "--canary v2 --stable v1",
 	"apply":             "-f -",
@@ -63,8 +68,8 @@ var needed = map[string]string{
 	"store adopt":       "--reason why",
 	"store restore":     "--data-dir d",
 	"svid token create": "--service checkout",
-	"svid issue":        "--token t --out identity --bootstrap 127.0.0.1:1",
-	"svid agent":        "--token t --socket private/agent.sock --bootstrap 127.0.0.1:1 --timeout 3s",
+	"svid issue":        "--token t --out identity",
+	"svid agent":        "--token t --socket private/agent.sock --timeout 3s",
 	"demo":              "--dona-host nowhere",
 	"attest fetch":      "--out d",
 	"attest prune":      "--older-than 1h",
@@ -74,19 +79,20 @@ var needed = map[string]string{
 	"pool routing set":  "--enabled",
 }
 
-// withoutHost are the commands that ask no host, and how they end here.
+// withoutHost maps the commands that call no host to their exit code in this test.
 var withoutHost = map[string]int{
-	"bucket": ExitOK, "version": ExitOK, "completion": ExitOK, "store restore": ExitUsage, "store compact": ExitUsage, "demo": ExitConfig, "svid renew": ExitUsage,
-	"attest verify": ExitConfig, "attest verify-segments": ExitConfig, "pool config check": ExitOK,
-	"plugin install": ExitUsage, "plugin lock": ExitUsage, "plugin verify": ExitUsage,
-	"plugin new": ExitUsage, "plugin test": ExitUsage, "plugin remove": ExitUsage, "plugin call": ExitFailed,
-	"proxy": ExitUsage, "register": ExitUsage, "pool serve": ExitOK, "xds bootstrap": ExitUsage,
+	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
+	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK,
+	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
+	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
+	"proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "xds bootstrap": cliapp.ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
 // stdout, an error too, and its exit code stands in it.
 func TestEveryCommandAnswersInJSON(t *testing.T) {
 	t.Chdir(t.TempDir())
+	env := unreachableHost(t)
 	values := map[string]string{
 		"SERVICE": "checkout", "FLAG": "new-ui", "VARIANT": "v2", "PLUGIN": "analysis/prometheus",
 		"HOST": "shop.example.com", "ID": "0123456789abcdef", "FILE": "b.db", "UNIT": "u", "SHELL": "bash", "DIR": "nowhere",
@@ -107,22 +113,22 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 		if path == "rollout weights" {
 			line[len(line)-1] += "=100"
 		}
-		line = append(line, strings.Fields(needed[path])...)
+		line = append(line, strings.Fields(requiredFlags[path])...)
 		wrong := append(slices.Clone(line), "--bogus", "--json")
 		twice := append(slices.Clone(line), "--json", "--json")
 		away := append(slices.Clone(line), "--json")
 
 		code, local := withoutHost[path]
 		if !local {
-			code = ExitFailed
+			code = cliapp.ExitFailed
 		}
-		for _, run := range []struct {
+		for _, tc := range []struct {
 			args []string
 			code int
 			kind string
-		}{{wrong, ExitUsage, "USAGE"}, {twice, ExitUsage, "USAGE"}, {away, code, ""}} {
-			a, out, errOut := testApp(map[string]string{"DONA_HOST": "127.0.0.1:1"})
-			got := a.run(context.Background(), run.args)
+		}{{wrong, cliapp.ExitUsage, "USAGE"}, {twice, cliapp.ExitUsage, "USAGE"}, {away, code, ""}} {
+			a, out, errOut := testApp(env)
+			got := run(t.Context(), a, tc.args)
 			var answer struct {
 				Error *struct {
 					Code, Message string
@@ -130,20 +136,20 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 				}
 			}
 			if err := json.Unmarshal(out.Bytes(), &answer); err != nil || bytes.Count(out.Bytes(), []byte("\n")) != 1 {
-				t.Errorf("dona %q: stdout is %q: %v", run.args, out, err)
+				t.Errorf("dona %q: stdout is %q: %v", tc.args, out, err)
 				continue
 			}
-			kind := run.kind
+			kind := tc.kind
 			if kind == "" && !local {
 				kind = "AWAY"
 			}
 			switch e := answer.Error; {
-			case got != run.code:
-				t.Errorf("dona %q: exit code %d, want %d: %s", run.args, got, run.code, out)
-			case got == ExitOK && (e != nil || errOut.Len() > 0):
-				t.Errorf("dona %q went well, and says %s%s", run.args, out, errOut)
-			case got != ExitOK && (e == nil || e.Exit != got || kind != "" && e.Code != kind || !strings.Contains(errOut.String(), "dona: ")):
-				t.Errorf("dona %q: %s%s, want %s and exit %d in it", run.args, out, errOut, kind, got)
+			case got != tc.code:
+				t.Errorf("dona %q: exit code %d, want %d: %s", tc.args, got, tc.code, out)
+			case got == cliapp.ExitOK && (e != nil || errOut.Len() > 0):
+				t.Errorf("dona %q went well, and says %s%s", tc.args, out, errOut)
+			case got != cliapp.ExitOK && (e == nil || e.Exit != got || kind != "" && e.Code != kind || !strings.Contains(errOut.String(), "dona: ")):
+				t.Errorf("dona %q: %s%s, want %s and exit %d in it", tc.args, out, errOut, kind, got)
 			}
 		}
 	}
@@ -158,7 +164,7 @@ func TestThePageHasEveryCommand(t *testing.T) {
 	}
 	page := strings.Join(strings.Fields(strings.ReplaceAll(string(raw), "\\\n", " ")), " ")
 	a, _, _ := testApp(nil)
-	root := a.root()
+	root := rootCommand(a, false)
 	root.InitDefaultHelpCmd()
 
 	shown := map[string]bool{}
@@ -189,6 +195,32 @@ func TestThePageHasEveryCommand(t *testing.T) {
 	for _, m := range regexp.MustCompile(`[^\w-]--([a-z][a-z0-9-]*)`).FindAllStringSubmatch(page, -1) {
 		if !flags[m[1]] && m[1] != "dev" { // of dona-host
 			t.Errorf("docs/cli.md shows --%s: no command has such a flag", m[1])
+		}
+	}
+}
+
+func TestRegisterRejectsInvalidArguments(t *testing.T) {
+	env := unreachableHost(t)
+	const valid = "web --variant v1 --address 127.0.0.1:1 "
+	for args, want := range map[string]string{
+		"web":                                     "are required",
+		"web --variant v1 --address :1":           "not routable",
+		"web --variant v1 --address 0.0.0.0:1":    "not routable",
+		"web --variant v1 --address [::]:1":       "not routable",
+		"web --variant v1 --address localhost":    "--address",
+		"web --variant v/1 --address 127.0.0.1:1": "--variant",
+		valid + "--id a/b":                        "--id",
+		valid + "--region a/b":                    "--region",
+		valid + "--health localhost:1/healthz":    "--health must",
+		valid + "--health-failures 0":             "--health-failures must be positive",
+		valid + "--drain-timeout -1s":             "--drain-timeout must be positive",
+		valid + "server":                          "put -- before",
+		valid + "--":                              "expected a command",
+		valid + "-- ./no-such-program":            "cannot run the command",
+	} {
+		a, _, stderr := testApp(env)
+		if code := run(t.Context(), a, strings.Fields("register "+args)); code != cliapp.ExitUsage || !strings.Contains(stderr.String(), want) {
+			t.Errorf("%s: exit code %d and %q, want a usage error with %q", args, code, stderr, want)
 		}
 	}
 }

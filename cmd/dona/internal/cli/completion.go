@@ -13,24 +13,24 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// completionWait is how long a completion waits for a host when --timeout says
-// nothing: nobody waits longer for a key to do something.
-const completionWait = 2 * time.Second
+// completionTimeout is the default --timeout of a completion, which blocks the user's shell.
+const completionTimeout = 2 * time.Second
 
-// shells write the script that completes dona's command lines.
+// shells maps each supported shell to its script generator.
 var shells = map[string]func(*cobra.Command, *bytes.Buffer) error{
 	"bash": func(root *cobra.Command, w *bytes.Buffer) error { return root.GenBashCompletionV2(w, true) },
 	"zsh":  func(root *cobra.Command, w *bytes.Buffer) error { return root.GenZshCompletion(w) },
 	"fish": func(root *cobra.Command, w *bytes.Buffer) error { return root.GenFishCompletion(w, true) },
 }
 
-func (a *app) completionCommand() *cobra.Command {
+func completionCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion SHELL",
 		Short: "Generate a completion script for bash, zsh or fish",
@@ -41,53 +41,50 @@ fetched from the host selected on the command line, if it is reachable.
   dona completion zsh > "${fpath[1]}/_dona"
   dona completion fish > ~/.config/fish/completions/dona.fish`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if err := positional("SHELL")(cmd, args); err != nil {
+			if err := cliapp.Args("SHELL")(cmd, args); err != nil {
 				return err
 			}
 			if shells[args[0]] == nil {
-				return usage("unsupported SHELL %s (allowed: %s)", limits.Quote(args[0]), strings.Join(slices.Sorted(maps.Keys(shells)), ", "))
+				return cliapp.Usagef("unsupported SHELL %s (allowed: %s)", limits.Quote(args[0]), strings.Join(slices.Sorted(maps.Keys(shells)), ", "))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var script bytes.Buffer
 			if err := shells[args[0]](cmd.Root(), &script); err != nil {
-				return failed("OUTPUT", "cannot generate the script: %v", err)
+				return cliapp.Failf("OUTPUT", "cannot generate the script: %v", err)
 			}
-			if a.json {
-				return a.object(map[string]string{"shell": args[0], "script": script.String()})
-			}
-			return a.lines(strings.TrimSuffix(script.String(), "\n"))
+			return a.PrintResult(map[string]string{"shell": args[0], "script": script.String()}, strings.TrimSuffix(script.String(), "\n"))
 		},
 	}
 }
 
-// offer says what may come in one place of a command line, for the arguments
-// before it.
-type offer func(cmd *cobra.Command, args []string) []string
+// completer returns the candidates for one word of a command line, given the arguments before
+// it. A nil completer has none.
+type completer func(cmd *cobra.Command, args []string) []string
 
-func (o offer) words(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if o == nil {
+func (c completer) complete(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if c == nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return o(cmd, args), cobra.ShellCompDirectiveNoFileComp
+	return c(cmd, args), cobra.ShellCompDirectiveNoFileComp
 }
 
-// files leaves it to the shell.
-func files(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+// completeFiles lets the shell complete file names.
+func completeFiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveDefault
 }
 
-func directories(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+func completeDirectories(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveFilterDirs
 }
 
-var argument = regexp.MustCompile(`^\[?([A-Z]+)`)
+var argumentPattern = regexp.MustCompile(`^\[?([A-Z]+)`)
 
-// argumentNames are what a command's usage calls its arguments.
+// argumentNames returns the names of the positional arguments in a command's usage line.
 func argumentNames(cmd *cobra.Command) (names []string) {
 	for _, word := range strings.Fields(cmd.Use)[1:] {
-		m := argument.FindStringSubmatch(word)
+		m := argumentPattern.FindStringSubmatch(word)
 		if m == nil {
 			break // flags
 		}
@@ -96,80 +93,78 @@ func argumentNames(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// completeEach tells the shells what the arguments and flags of every command may
-// be, by their names.
-func (a *app) completeEach(cmd *cobra.Command) {
+// addCompletions sets the completion of every argument and flag from its name. A completion
+// that a command has registered for one of its flags takes precedence.
+func addCompletions(a *cliapp.App, cmd *cobra.Command) {
 	names := argumentNames(cmd)
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= len(names) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		if slices.Contains([]string{"FILE", "YAML", "LIST"}, names[len(args)]) {
-			return files(cmd, args, begun)
+			return completeFiles(cmd, args, prefix)
 		}
-		return a.argumentOffer(names[len(args)]).words(cmd, args, begun)
+		return argumentCompleter(a, names[len(args)]).complete(cmd, args, prefix)
 	}
 	flag := func(f *pflag.Flag) {
-		complete := a.flagOffer(cmd.Name(), f.Name).words
+		complete := flagCompleter(a, cmd.Name(), f.Name).complete
 		switch f.Name {
 		case "file", "analysis-file", "dona-host", "tls-cert", "tls-key", "upstream-ca", "access-log":
-			complete = files
+			complete = completeFiles
 		case "data-dir", "plugin-dir", "cache-dir":
-			complete = directories
+			complete = completeDirectories
 		}
-		_ = cmd.RegisterFlagCompletionFunc(f.Name, complete) // of a flag that is there, once
+		_ = cmd.RegisterFlagCompletionFunc(f.Name, complete) // fails if the command registered its own
 	}
 	cmd.PersistentFlags().VisitAll(flag)
 	cmd.LocalNonPersistentFlags().VisitAll(flag)
 	for _, c := range cmd.Commands() {
-		a.completeEach(c)
+		addCompletions(a, c)
 	}
 }
 
-func (a *app) argumentOffer(name string) offer {
+func argumentCompleter(a *cliapp.App, name string) completer {
 	switch name {
 	case "SHELL":
 		return func(*cobra.Command, []string) []string { return slices.Sorted(maps.Keys(shells)) }
 	case "SERVICE":
-		return a.services
+		return serviceNames(a)
 	case "VARIANT":
-		return a.variants
+		return variantNames(a)
 	case "FLAG":
-		return a.ofService(func(reply *donav1.StatusReply) (flags []string) {
+		return fromStatus(a, func(reply *donav1.StatusReply) (flags []string) {
 			for _, f := range reply.GetConfig().GetFlags() {
 				flags = append(flags, f.GetFlag())
 			}
 			return flags
 		})
 	case "HOST":
-		return a.ofService(func(reply *donav1.StatusReply) (rules []string) {
+		return fromStatus(a, func(reply *donav1.StatusReply) (rules []string) {
 			for _, r := range reply.GetIngresses() {
 				rules = append(rules, r.GetHost()+r.GetPathPrefix())
 			}
 			return rules
 		})
 	case "PLUGIN":
-		return a.plugins("", "")
+		return pluginNames(a, "", "")
 	case "UPSTREAM":
-		return a.upstreams
+		return upstreamNames(a)
 	case "ROUTING":
-		return a.routings
+		return routingNames(a)
 	}
 	return nil
 }
 
-func (a *app) flagOffer(command, name string) offer {
+func flagCompleter(a *cliapp.App, command, name string) completer {
 	switch {
-	case name == "strategy" && command == "start":
-		return func(*cobra.Command, []string) []string { return slices.Sorted(maps.Keys(strategies)) }
 	case name == "strategy":
-		return a.plugins("strategy", "default")
+		return pluginNames(a, "strategy", "default")
 	case name == "probe":
-		return a.plugins("probe", noProbe)
+		return pluginNames(a, "probe", "none")
 	case name == "upstream":
-		return a.upstreams
+		return upstreamNames(a)
 	case name == "routing":
-		return a.routings
+		return routingNames(a)
 	case name == "state":
 		return func(*cobra.Command, []string) []string {
 			return []string{"new", "available", "suspect", "unhealthy", "extracted", "expired"}
@@ -177,53 +172,55 @@ func (a *app) flagOffer(command, name string) offer {
 	case name == "protocol":
 		return func(*cobra.Command, []string) []string { return []string{"http", "https", "socks5"} }
 	case name == "canary", name == "stable", name == "variant" && command != "demo-service":
-		return a.variants
+		return variantNames(a)
 	}
 	return nil
 }
 
-const noProbe = "none"
-
-// asked is what the host says in time; a host that is away or refuses offers
-// nothing and is no reason to complain.
-func (a *app) asked(cmd *cobra.Command, ask func(*connection) []string) (words []string) {
+// queryHost returns the candidates that query gets from the host, or none if the host is
+// unavailable or rejects the call.
+func queryHost(a *cliapp.App, cmd *cobra.Command, query func(*cliapp.Conn) []string) (words []string) {
 	if !cmd.Flags().Changed("timeout") {
-		a.timeout = completionWait
+		a.Timeout = completionTimeout
 	}
-	ctx, cancel := context.WithTimeout(cmp.Or(cmd.Context(), context.Background()), a.timeout)
+	ctx, cancel := context.WithTimeout(cmp.Or(cmd.Context(), context.Background()), a.Timeout)
 	defer cancel()
-	_ = a.withHost(ctx, func(c *connection) error {
-		words = ask(c)
+	_ = a.WithHost(ctx, func(c *cliapp.Conn) error {
+		words = query(c)
 		return nil
 	})
-	// A shell takes them for words, a tab for the beginning of a description.
+	// Drop words with control characters: a tab, for example, starts a description.
 	return slices.DeleteFunc(words, func(w string) bool { return limits.Text(w, limits.URLLen) != nil })
 }
 
-func (a *app) services(cmd *cobra.Command, _ []string) []string {
-	return a.asked(cmd, func(c *connection) []string {
-		reply, _ := call(c, "services", c.control.ListServices, &donav1.ListServicesRequest{})
+func fromHost(a *cliapp.App, query func(*cliapp.Conn) []string) completer {
+	return func(cmd *cobra.Command, _ []string) []string { return queryHost(a, cmd, query) }
+}
+
+func serviceNames(a *cliapp.App) completer {
+	return fromHost(a, func(c *cliapp.Conn) []string {
+		reply, _ := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
 		return slices.Sorted(slices.Values(reply.GetServices()))
 	})
 }
 
-// ofService offers what the status of the line's service holds.
-func (a *app) ofService(of func(*donav1.StatusReply) []string) offer {
+// fromStatus completes from the status of the service that the command line names.
+func fromStatus(a *cliapp.App, extract func(*donav1.StatusReply) []string) completer {
 	return func(cmd *cobra.Command, args []string) []string {
 		if len(args) == 0 || !slices.Contains(argumentNames(cmd), "SERVICE") {
 			return nil
 		}
-		return a.asked(cmd, func(c *connection) []string {
-			reply, _ := c.status(args[0])
-			words := of(reply)
+		return queryHost(a, cmd, func(c *cliapp.Conn) []string {
+			reply, _ := c.Status(args[0])
+			words := extract(reply)
 			slices.Sort(words)
 			return slices.Compact(words)
 		})
 	}
 }
 
-func (a *app) variants(cmd *cobra.Command, args []string) []string {
-	return a.ofService(func(reply *donav1.StatusReply) (names []string) {
+func variantNames(a *cliapp.App) completer {
+	return fromStatus(a, func(reply *donav1.StatusReply) (names []string) {
 		for _, e := range reply.GetConfig().GetEndpoints() {
 			names = append(names, e.GetVariant())
 		}
@@ -231,37 +228,35 @@ func (a *app) variants(cmd *cobra.Command, args []string) []string {
 			names = append(names, w.GetVariant())
 		}
 		return append(names, reply.GetConfig().GetQuarantinedVariants()...)
-	})(cmd, args)
+	})
 }
 
-// plugins offers the plugins of a kind by name and one word beside them, or without
-// a kind all of them as KIND/NAME.
-func (a *app) plugins(kind, also string) offer {
-	return func(cmd *cobra.Command, _ []string) []string {
-		return a.asked(cmd, func(c *connection) (words []string) {
-			reply, err := c.plugins()
-			if err != nil {
-				return nil
+// pluginNames completes the names of the plugins of one kind, plus extra. Without a kind it
+// completes every plugin as KIND/NAME.
+func pluginNames(a *cliapp.App, kind, extra string) completer {
+	return fromHost(a, func(c *cliapp.Conn) (words []string) {
+		reply, err := c.Plugins()
+		if err != nil {
+			return nil
+		}
+		for _, p := range reply.GetPlugins() {
+			switch kind {
+			case "":
+				words = append(words, p.GetKind()+"/"+p.GetName())
+			case p.GetKind():
+				words = append(words, p.GetName())
 			}
-			for _, p := range reply.GetPlugins() {
-				switch kind {
-				case "":
-					words = append(words, p.GetKind()+"/"+p.GetName())
-				case p.GetKind():
-					words = append(words, p.GetName())
-				}
-			}
-			if also != "" {
-				words = append(words, also)
-			}
-			return words
-		})
-	}
+		}
+		if extra != "" {
+			words = append(words, extra)
+		}
+		return words
+	})
 }
 
-func (a *app) upstreams(cmd *cobra.Command, _ []string) []string {
-	return a.asked(cmd, func(c *connection) (names []string) {
-		reply, _ := call(c, "availability", c.pool.GetAvailability, &controlplanev1.GetAvailabilityRequest{})
+func upstreamNames(a *cliapp.App) completer {
+	return fromHost(a, func(c *cliapp.Conn) (names []string) {
+		reply, _ := cliapp.Call(c, "availability", c.Pool.GetAvailability, &controlplanev1.GetAvailabilityRequest{})
 		for _, u := range reply.GetUpstreams() {
 			names = append(names, u.GetUpstream())
 		}
@@ -269,9 +264,9 @@ func (a *app) upstreams(cmd *cobra.Command, _ []string) []string {
 	})
 }
 
-func (a *app) routings(cmd *cobra.Command, _ []string) []string {
-	return a.asked(cmd, func(c *connection) (names []string) {
-		reply, _ := call(c, "configuration", c.pool.GetConfig, &controlplanev1.GetConfigRequest{})
+func routingNames(a *cliapp.App) completer {
+	return fromHost(a, func(c *cliapp.Conn) (names []string) {
+		reply, _ := cliapp.Call(c, "configuration", c.Pool.GetConfig, &controlplanev1.GetConfigRequest{})
 		config, err := poolconfig.Parse("published", reply.GetYaml())
 		if err != nil {
 			return nil

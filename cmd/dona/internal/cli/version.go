@@ -7,14 +7,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program",
-		Args:  positional(),
+		Args:  cliapp.Args(),
 		RunE: func(*cobra.Command, []string) error {
 			version, revision := buildinfo.Version(), ""
 			if info, ok := debug.ReadBuildInfo(); ok {
@@ -24,15 +25,15 @@ func (a *app) versionCommand() *cobra.Command {
 					}
 				}
 			}
-			if a.json {
-				return a.object(struct {
+			if a.JSON {
+				return a.PrintJSON(struct {
 					Version  string `json:"version"`
 					Revision string `json:"revision,omitempty"`
 					Go       string `json:"go"`
 					Platform string `json:"platform"`
 				}{version, revision, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH})
 			}
-			return a.lines(fmt.Sprintf("dona %s %s %s/%s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH))
+			return a.PrintLines(fmt.Sprintf("dona %s %s %s/%s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 		},
 	}
 }

@@ -1,0 +1,191 @@
+// Package applycmd implements the commands for service files: apply, diff and export. Package
+// cli adds them to the command tree.
+package applycmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Commands returns the top-level commands of this package. dona apply --wait calls watch.
+func Commands(a *cliapp.App, watch WatchFunc) []*cobra.Command {
+	return []*cobra.Command{applyCommand(a, watch), diffCommand(a), exportCommand(a)}
+}
+
+// WatchFunc watches a rollout until it ends, and fails unless it is promoted.
+type WatchFunc func(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.Duration) error
+
+// applyOptions are shared by apply and diff.
+type applyOptions struct {
+	paths, revisions []string
+	request          donav1.ApplyRequest
+}
+
+func (o *applyOptions) add(cmd *cobra.Command) {
+	fl := cmd.Flags()
+	fl.StringArrayVarP(&o.paths, "file", "f", nil, "a YAML or JSON file, a directory of them, or - for stdin; may be repeated")
+	fl.BoolVar(&o.request.Prune, "prune", false, "delete the settings of these services that the files omit")
+	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
+	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
+	// The shell expands -f *.yaml to further arguments.
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(o.paths) == 0 {
+			return cliapp.Usagef("%s requires -f FILE; see %[1]s --help", cmd.CommandPath())
+		}
+		o.paths = append(o.paths, args...)
+		return nil
+	}
+}
+
+// withFiles completes the request and connects.
+func withFiles(a *cliapp.App, cmd *cobra.Command, o *applyOptions, do func(*cliapp.Conn, donav1.DeclarativeClient) error) (err error) {
+	o.request.ExpectedRevisions = map[string]string{}
+	for _, text := range o.revisions {
+		service, revision, _ := strings.Cut(text, "=")
+		if revision == "" || o.request.ExpectedRevisions[service] != "" {
+			return cliapp.Usagef("--expected-revision must be SERVICE=REVISION, once per service, got %s", limits.QuoteOrEmpty(text))
+		}
+		o.request.ExpectedRevisions[service] = revision
+	}
+	if o.request.Files, err = readServiceFiles(a, o.paths); err != nil {
+		return err
+	}
+	return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+		c.SetDefaultTimeout(cmd, time.Minute) // one call covers all services
+		return do(c, donav1.NewDeclarativeClient(c.GRPC))
+	})
+}
+
+func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
+	var o applyOptions
+	var wait bool
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Configure services from YAML files",
+		Long: `Configure services from YAML files: policy, flags, segments, ingress, sharing and
+the rollout template. Changing "variant" starts a rollout. Each service changes in one
+transaction, and nothing changes if any file is invalid.
+
+  dona export checkout > checkout.yaml
+  dona diff -f checkout.yaml
+  dona apply -f checkout.yaml --wait`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withFiles(a, cmd, &o, func(c *cliapp.Conn, client donav1.DeclarativeClient) error {
+				reply, err := cliapp.Call(c, "apply", client.Apply, &o.request)
+				if err != nil {
+					return err
+				}
+				if err := showChanges(a, reply, render.Applied); err != nil || !wait {
+					return err
+				}
+				return awaitVariants(a, c, reply.Services, watch)
+			})
+		},
+	}
+	o.add(cmd)
+	cliapp.ReasonFlag(cmd, &o.request.Reason)
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait for the rollouts; exit 0 if all are PROMOTED, 1 otherwise")
+	cmd.Flags().StringArrayVar(&o.revisions, "expected-revision", nil, "SERVICE=REVISION from dona diff; fail if the service has changed since")
+	return cmd
+}
+
+func diffCommand(a *cliapp.App) *cobra.Command {
+	var o applyOptions
+	cmd := &cobra.Command{
+		Use:   "diff -f FILE",
+		Short: "Preview dona apply and its impact; exit 0 if nothing would change, 5 otherwise",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withFiles(a, cmd, &o, func(c *cliapp.Conn, client donav1.DeclarativeClient) error {
+				reply, err := cliapp.Call(c, "diff", client.Diff, &o.request)
+				if err != nil {
+					return err
+				}
+				changed := 0
+				for _, s := range reply.Services {
+					changed += min(len(s.Changes), 1)
+				}
+				if err := showChanges(a, reply, render.Diff); err != nil || changed == 0 {
+					return err
+				}
+				return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported, Message: fmt.Sprintf("services that would change: %d of %d", changed, len(reply.Services))}
+			})
+		},
+	}
+	o.add(cmd)
+	return cmd
+}
+
+func exportCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "export SERVICE",
+		Short: "Print a service's configuration as YAML for dona apply",
+		Args:  cliapp.Args("SERVICE"),
+		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
+			reply, err := cliapp.Call(c, "export of "+args[0], donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: args[0]})
+			if err != nil {
+				return err
+			}
+			// The marker lets exports be concatenated.
+			return a.Print(reply, func() []string { return []string{"---", strings.TrimSuffix(reply.Content, "\n")} })
+		}),
+	}
+}
+
+// showChanges prints a response, and fails if it has problems.
+func showChanges(a *cliapp.App, reply *donav1.ApplyReply, format func(*donav1.ServiceChanges) []string) error {
+	err := a.Print(reply, func() (lines []string) {
+		for _, s := range reply.Services {
+			lines = append(lines, format(s)...)
+		}
+		return lines
+	})
+	for _, s := range reply.Services {
+		for _, warning := range s.Warnings {
+			a.Note(render.Clean("warning: " + s.Service + ": " + warning))
+		}
+	}
+	if err != nil || len(reply.Problems) == 0 {
+		return err
+	}
+	f := &cliapp.Error{Exit: cliapp.ExitFailed, Kind: cliapp.KindReported, Message: "nothing was changed"}
+	for _, p := range reply.Problems {
+		fmt.Fprintln(a.Stderr, render.Clean(fmt.Sprintf("%s:%d:%d: %s", p.File, p.Line, p.Column, p.Message)))
+		if !p.Denied {
+			f.Exit = cliapp.ExitConfig
+		}
+	}
+	if len(reply.Services) > 0 {
+		f.Exit, f.Message = cliapp.ExitFailed, "only the listed services were applied"
+	}
+	return f
+}
+
+// awaitVariants waits for every rollout, also after one has failed.
+func awaitVariants(a *cliapp.App, c *cliapp.Conn, services []*donav1.ServiceChanges, watch WatchFunc) (first error) {
+	for _, s := range services {
+		var err error
+		if s.Blocked != "" {
+			err = cliapp.Failf("ENDED", "%s: the desired variant is not being rolled out (%s)", s.Service, strings.ReplaceAll(s.Blocked, "_", " "))
+		} else if s.RolloutId != "" {
+			err = watch(a, c, s.Service, s.RolloutId, 0)
+			a.Screen.Keep()
+		}
+		if c.Ctx.Err() != nil {
+			return c.Ctx.Err()
+		}
+		if first != nil && err != nil {
+			a.Note(render.Clean(err.Error()))
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
+}

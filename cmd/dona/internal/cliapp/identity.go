@@ -1,0 +1,92 @@
+package cliapp
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
+	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
+)
+
+// IdentitySource is an identity from files or from the Workload API.
+type IdentitySource interface {
+	identity.Source
+	ID() spiffeid.ID
+	Close() error
+}
+
+// IdentityDir returns the identity directory, if any, and the setting that names it.
+func (a *App) IdentityDir() (dir, from string) {
+	if a.Identity != "" {
+		return a.Identity, "--identity"
+	}
+	return a.Getenv("DONA_IDENTITY"), "DONA_IDENTITY"
+}
+
+// OpenIdentity loads the identity from --identity, DONA_IDENTITY or
+// SPIFFE_ENDPOINT_SOCKET, in that order. source is nil if there is none, and dir is
+// empty unless it comes from files.
+func (a *App) OpenIdentity(o svidfile.Options) (source IdentitySource, dir string, err error) {
+	dir, from := a.IdentityDir()
+	if dir != "" {
+		if source, err = svidfile.Open(dir, o); err != nil {
+			return nil, "", Configf("%s: %v", from, err)
+		}
+	} else if socket := a.Getenv(spiffesocket.Env); socket != "" && !a.plaintextLoopbackHost() {
+		if source, err = spiffesocket.Open(socket, a.Timeout, nil); err != nil {
+			return nil, "", Configf("%v", err)
+		}
+	}
+	return source, dir, nil
+}
+
+// plaintextLoopbackHost detects a development host, which must stay usable when
+// SPIFFE_ENDPOINT_SOCKET is exported for other programs. A connection to another machine
+// is never downgraded.
+func (a *App) plaintextLoopbackHost() (plaintext bool) {
+	target, _ := a.HostAddress() // the caller has validated it
+	addresses, _ := dona.ParseTarget(target)
+	for _, address := range addresses {
+		if name, _, _ := net.SplitHostPort(address); !resolvesLocally(name) {
+			return false
+		}
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: HandshakeProbeTimeout}, "tcp", address, &tls.Config{NextProtos: []string{"h2"}})
+		if err == nil {
+			_ = conn.Close()
+		}
+		plaintext = plaintext || errors.As(err, new(tls.RecordHeaderError))
+	}
+	return plaintext
+}
+
+// resolvesLocally reports whether every address of name reaches the loopback interface.
+func resolvesLocally(name string) bool {
+	ips, err := net.LookupIP(cmp.Or(name, "localhost"))
+	return err == nil && !slices.ContainsFunc(ips, func(ip net.IP) bool { return !ip.IsLoopback() && !ip.IsUnspecified() })
+}
+
+// Credentials returns mTLS credentials, or plaintext ones without an identity. done
+// releases the identity.
+func (a *App) Credentials() (creds credentials.TransportCredentials, done func(), err error) {
+	id, _, err := a.OpenIdentity(svidfile.Options{})
+	if err != nil {
+		return nil, nil, err
+	}
+	if id == nil {
+		return insecure.NewCredentials(), func() {}, nil
+	}
+	return credentials.NewTLS(identity.ClientTLS(id)), func() { _ = id.Close() }, nil
+}
+
+// HandshakeProbeTimeout is the longest that an unreachable host delays startup.
+const HandshakeProbeTimeout = 2 * time.Second

@@ -1,0 +1,66 @@
+package cliapp
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
+)
+
+// ReadPluginConfig parses a JSON object, given literally or as @FILE. flag names it in errors.
+func (a *App) ReadPluginConfig(flag, text string) (*structpb.Struct, error) {
+	raw, invalid := []byte(text), Usagef
+	if name, ok := strings.CutPrefix(text, "@"); ok {
+		var err error
+		invalid = Configf
+		if raw, err = a.ReadInput(name); err != nil {
+			return nil, Configf("%s: %v", flag, err)
+		}
+	}
+	var config structpb.Struct
+	if err := protojson.Unmarshal(bytes.TrimSpace(raw), &config); err != nil {
+		return nil, invalid("%s: %s: expected a JSON object", flag, OneLine(err))
+	}
+	return &config, nil
+}
+
+// maxInput is the default size limit of a file or stdin.
+const maxInput = 1 << 20
+
+// ReadInput decodes a text file, or stdin for "-", up to maxInput.
+func (a *App) ReadInput(name string) ([]byte, error) {
+	return a.ReadInputUpTo(name, maxInput)
+}
+
+// ReadInputUpTo is ReadInput with another size limit.
+func (a *App) ReadInputUpTo(name string, limit int) ([]byte, error) {
+	in := a.Stdin
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	raw, err := io.ReadAll(io.LimitReader(in, int64(limit)+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(raw) > limit {
+		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, limit)
+	}
+	if raw, err = textfile.Decode(raw); err != nil {
+		return nil, fmt.Errorf("%s %w", name, err)
+	}
+	return raw, nil
+}
+
+// OneLine collapses the whitespace of an error, which protojson varies on purpose.
+func OneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }

@@ -1,0 +1,120 @@
+package cliapp
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+)
+
+// SetStreams connects a command tree to the App's streams. Finish reports a failed write of
+// help text, which cobra ignores.
+func (a *App) SetStreams(root *cobra.Command) {
+	root.SetIn(a.Stdin)
+	root.SetOut(recordingWriter{a})
+	root.SetErr(a.Stderr)
+}
+
+// PrintLines writes human-readable lines to stdout.
+func (a *App) PrintLines(lines ...string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	a.wrote = true
+	_, err := a.Stdout.Write([]byte(strings.Join(lines, "\n") + "\n"))
+	return OutputError(err)
+}
+
+// PrintProto writes m as one line of JSON, with the field names of the .proto file.
+func (a *App) PrintProto(m proto.Message) error {
+	raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+	if err != nil {
+		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
+	}
+	return a.printCompact(raw)
+}
+
+// PrintJSON writes v, which is not a protobuf message, as one line of JSON.
+func (a *App) PrintJSON(v any) error {
+	raw, err := json.Marshal(v)
+	if err != nil {
+		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
+	}
+	return a.printCompact(raw)
+}
+
+// printCompact writes JSON on one line. protojson varies its whitespace on purpose, and
+// --watch promises one object per line.
+func (a *App) printCompact(raw []byte) error {
+	var b bytes.Buffer
+	if err := json.Compact(&b, raw); err != nil {
+		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
+	}
+	return a.PrintLines(b.String())
+}
+
+// Print writes m with --json, and otherwise the lines that text returns.
+func (a *App) Print(m proto.Message, text func() []string) error {
+	if a.JSON {
+		return a.PrintProto(m)
+	}
+	return a.PrintLines(text()...)
+}
+
+// PrintResult writes object with --json, and otherwise lines.
+func (a *App) PrintResult(object any, lines ...string) error {
+	if a.JSON {
+		return a.PrintJSON(object)
+	}
+	return a.PrintLines(lines...)
+}
+
+// Warnf writes a warning to stderr.
+func (a *App) Warnf(format string, args ...any) {
+	fmt.Fprintln(a.Stderr, "dona: warning:", render.Clean(fmt.Sprintf(format, args...)))
+}
+
+func (a *App) writeError(f *Error) {
+	type body struct {
+		Code    string `json:"code"`
+		Message string `json:"message"`
+		Exit    int    `json:"exit"`
+		Seq     uint64 `json:"seq,omitempty"`
+		Cause   string `json:"cause,omitempty"`
+	}
+	// If stdout cannot be written, the error still goes to stderr.
+	_ = a.PrintJSON(map[string]body{"error": {f.Kind, f.Message, f.Exit, f.Seq, f.Cause}})
+}
+
+// recordingWriter records that stdout was written to, and the first write error.
+type recordingWriter struct{ a *App }
+
+func (r recordingWriter) Write(p []byte) (int, error) {
+	r.a.wrote = true
+	n, err := r.a.Stdout.Write(p)
+	r.a.writeErr = cmp.Or(r.a.writeErr, err)
+	return n, err
+}
+
+// Draw replaces the previous block on a terminal, and appends to other output.
+func (a *App) Draw(block []string) error {
+	if !a.Screen.Live() {
+		block = append(block, "")
+	}
+	a.wrote = true
+	return OutputError(a.Screen.Draw(block))
+}
+
+// Note writes a message to stderr, and keeps the last drawn block on the screen.
+func (a *App) Note(text string) {
+	a.Screen.Keep()
+	_, _ = io.WriteString(a.Stderr, "dona: "+text+"\n") // best effort
+}

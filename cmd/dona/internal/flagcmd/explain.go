@@ -1,0 +1,228 @@
+package flagcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+type explainFlags struct {
+	unit    string
+	flag    string
+	attrs   []string
+	regions []string
+}
+
+func explainCommand(a *cliapp.App) *cobra.Command {
+	var f explainFlags
+	cmd := &cobra.Command{
+		Use:   "explain SERVICE",
+		Short: "Show how a request would be routed, stage by stage",
+		Long: `Show how a request would be routed, stage by stage. The command runs the SDK's
+routing code locally on the current snapshot. Nothing is counted or reported.
+Value flags follow the decision; --flag shows one flag only. To test a scheduled rule,
+pass --attr @now=2026-06-01.
+
+  dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			request, err := f.request()
+			if err != nil {
+				return err
+			}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, request) })
+		},
+	}
+	fl := cmd.Flags()
+	fl.StringVar(&f.unit, "unit", "", "targeting key of the request, such as a user, session or tenant ID")
+	fl.StringVar(&f.flag, "flag", "", "evaluate only this flag")
+	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float or bool; repeatable")
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
+	return cmd
+}
+
+func (f *explainFlags) request() (decide.Request, error) {
+	request := decide.Request{Unit: f.unit, Regions: f.regions}
+	for _, text := range f.attrs {
+		attribute, err := parseAttribute(text)
+		if err != nil {
+			return request, err
+		}
+		request.Attributes = append(request.Attributes, attribute)
+	}
+	return request, nil
+}
+
+func parseAttribute(text string) (decide.Attribute, error) {
+	key, value, ok := strings.Cut(text, "=")
+	name, kind, _ := strings.Cut(key, ":")
+	if !ok || name == "" {
+		return decide.Attribute{}, cliapp.Usagef("--attr must be NAME=VALUE or NAME:TYPE=VALUE, got %s", limits.Quote(text))
+	}
+	var err error
+	switch kind {
+	case "", "text":
+		return decide.String(name, value), nil
+	case "int":
+		var n int64
+		if n, err = strconv.ParseInt(value, 10, 64); err == nil {
+			return decide.Int(name, n), nil
+		}
+	case "float":
+		var x float64
+		if x, err = strconv.ParseFloat(value, 64); err == nil {
+			return decide.Float(name, x), nil
+		}
+	case "bool":
+		var b bool
+		if b, err = strconv.ParseBool(value); err == nil {
+			return decide.Bool(name, b), nil
+		}
+	default:
+		return decide.Attribute{}, cliapp.Usagef("--attr %s has type %s: must be text, int, float or bool", limits.Quote(name), limits.Quote(kind))
+	}
+	return decide.Attribute{}, cliapp.Usagef("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(value), kind)
+}
+
+func explain(a *cliapp.App, c *cliapp.Conn, service, flag string, request decide.Request) error {
+	reply, err := c.Status(service)
+	if err != nil {
+		return err
+	}
+	program, err := decide.Compile(reply.GetConfig(), nil)
+	if err != nil {
+		return cliapp.Failf("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
+	}
+	warnAboutXDS(a, reply.GetWarnings(), flag)
+	for _, f := range reply.GetConfig().GetFlags() {
+		if flag == "" || f.Flag == flag || flagrule.IsSegment(f) {
+			warnAboutDefinition(a, f)
+		}
+	}
+	if flag != "" {
+		explained, err := explainFlag(program, flag, request)
+		if err != nil {
+			return err
+		}
+		return a.PrintResult(explained, a.Style().Stage(explained.stage())...)
+	}
+	trace := program.Explain(request)
+	out := traceJSON(trace)
+	if out.Values, err = explainValueFlags(program, reply.GetConfig().GetFlags(), request); err != nil {
+		return err
+	}
+	if a.JSON {
+		return a.PrintJSON(out)
+	}
+	lines := a.Style().Trace(trace)
+	for _, explained := range out.Values {
+		lines = append(lines, a.Style().Stage(explained.stage())...)
+	}
+	return a.PrintLines(lines...)
+}
+
+type stageJSON struct {
+	Name   string   `json:"name"`
+	Result string   `json:"result"`
+	Detail []string `json:"detail,omitempty"`
+}
+
+type endpointJSON struct {
+	ID      string `json:"id"`
+	Address string `json:"address"`
+	Variant string `json:"variant"`
+	Region  string `json:"region,omitempty"`
+	Zone    string `json:"zone,omitempty"`
+}
+
+type decisionJSON struct {
+	Service  string        `json:"service"`
+	Version  uint64        `json:"version"`
+	Stages   []stageJSON   `json:"stages"`
+	Decision string        `json:"decision"`
+	Reason   string        `json:"reason,omitempty"`
+	Variant  string        `json:"variant,omitempty"`
+	Flag     string        `json:"flag,omitempty"`
+	Endpoint *endpointJSON `json:"endpoint,omitempty"`
+	Error    string        `json:"error_detail,omitempty"`
+
+	Values []explainedFlag `json:"values,omitempty"`
+}
+
+func traceJSON(t *decide.Trace) decisionJSON {
+	r := t.Result
+	out := decisionJSON{
+		Service: t.Service, Version: t.Version, Decision: r.Kind.String(),
+		Variant: r.Variant, Flag: r.Flag, Error: r.Error,
+	}
+	if r.Reason != 0 {
+		out.Reason = r.Reason.String()
+	}
+	if r.Endpoint.ID != "" {
+		e := endpointJSON(r.Endpoint)
+		out.Endpoint = &e
+	}
+	for _, s := range t.Stages {
+		out.Stages = append(out.Stages, stageJSON(s))
+	}
+	return out
+}
+
+// explainedFlag is the evaluation of one flag, apart from any routing decision.
+type explainedFlag struct {
+	Flag    string          `json:"flag"`
+	Value   json.RawMessage `json:"value,omitempty"`
+	Variant string          `json:"variant,omitempty"`
+	Reason  string          `json:"reason"`
+	Detail  []string        `json:"detail,omitempty"`
+}
+
+func explainFlag(p *decide.Program, key string, request decide.Request) (explainedFlag, error) {
+	res, detail, err := p.ExplainFlag(key, request)
+	out := explainedFlag{Flag: key, Variant: res.Variant, Reason: res.Reason.String(), Detail: detail}
+	if errors.Is(err, decide.ErrNoFlag) {
+		return out, cliapp.Failf("NOT_FOUND", "service %s has no flag %s", p.Service(), limits.Quote(key))
+	} else if err != nil {
+		return out, cliapp.Usagef("%v", err)
+	}
+	if res.Value != nil {
+		out.Value = json.RawMessage(res.Value.JSON())
+	}
+	if res.Why != "" {
+		out.Detail = append(out.Detail, res.Why)
+	}
+	return out, nil
+}
+
+func explainValueFlags(p *decide.Program, flags []*donav1.FlagRule, request decide.Request) (all []explainedFlag, err error) {
+	for _, f := range flags {
+		if !flagrule.Routes(f) && !flagrule.IsSegment(f) {
+			explained, err := explainFlag(p, f.Flag, request)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, explained)
+		}
+	}
+	return all, nil
+}
+
+func (f explainedFlag) stage() decide.Stage {
+	result := "selects nothing"
+	if f.Value != nil {
+		result = fmt.Sprintf("is %.200s", f.Value)
+	} else if f.Variant != "" {
+		result = "selects " + f.Variant
+	}
+	return decide.Stage{Name: "flag " + f.Flag, Result: result + ": " + f.Reason, Detail: f.Detail}
+}

@@ -1,0 +1,83 @@
+package flagcmd
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+func segmentCommand(a *cliapp.App) *cobra.Command {
+	return cliapp.Group("segment", "Manage audiences that the flags of a service share",
+		segmentSetCommand(a), flagDeleteCommand(a, "segment", flagrule.SegmentPrefix), segmentListCommand(a))
+}
+
+func segmentSetCommand(a *cliapp.App) *cobra.Command {
+	var match []string
+	var empty bool
+	var expected uint64
+	cmd := &cobra.Command{
+		Use:   "set SERVICE SEGMENT",
+		Short: "Create or replace a segment",
+		Long: `Create or replace a segment. A request belongs to it if any --match does.
+
+  dona segment set shop staff --match 'email ends_with/i @example.com' --match '@unit in alice,bob'
+  dona flag set shop dark --type bool --match 'segment(staff) -> true'
+
+` + conditionHelp,
+		Args: cliapp.Args("SERVICE", "SEGMENT"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if empty == (len(match) > 0) {
+				return cliapp.Usagef("specify either --match or --no-match")
+			}
+			var rules []*donav1.TargetingRule
+			for _, text := range match {
+				conditions, err := flagrule.ParseConditions(text)
+				if err != nil {
+					return cliapp.Usagef("--match %s: %v", limits.Quote(text), err)
+				}
+				rules = append(rules, &donav1.TargetingRule{Conditions: conditions})
+			}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				_, err := setFlag(a, c, args[0], flagrule.SegmentPrefix+args[1], func(f *donav1.FlagRule, all []*donav1.FlagRule) error {
+					f.Type, f.Targeting = donav1.FlagType_FLAG_TYPE_SEGMENT, rules
+					return resolveReferences(f, all)
+				}, expected)
+				return err
+			})
+		},
+	}
+	fl := cmd.Flags()
+	fl.StringArrayVar(&match, "match", nil, `conditions joined by "and"; may be repeated`)
+	fl.BoolVar(&empty, "no-match", false, "make the segment empty")
+	fl.Uint64Var(&expected, "expected-version", 0, "update only if the segment has this version")
+	return cmd
+}
+
+func segmentListCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list SERVICE",
+		Short: "List the segments of a service",
+		Args:  cliapp.Args("SERVICE"),
+		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
+			reply, err := c.Status(args[0])
+			if err != nil {
+				return err
+			}
+			config := reply.GetConfig()
+			segments := slices.DeleteFunc(config.GetFlags(), func(f *donav1.FlagRule) bool { return !flagrule.IsSegment(f) })
+			only := &donav1.StatusReply{Config: &donav1.ConfigSnapshot{Service: args[0], Version: config.GetVersion(), Flags: segments}}
+			return a.Print(only, func() []string {
+				if len(segments) == 0 {
+					return []string{render.Clean(args[0]) + " has no segments"}
+				}
+				return a.Style().Flags(segments, nil)
+			})
+		}),
+	}
+}

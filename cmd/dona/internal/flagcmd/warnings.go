@@ -1,0 +1,84 @@
+package flagcmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+// warnAboutTypo reports a write that was probably meant for another flag, such as a
+// mistyped kill switch. config is the service's snapshot after the write.
+func warnAboutTypo(a *cliapp.App, c *cliapp.Conn, config *donav1.ConfigSnapshot, old, now *donav1.FlagRule) {
+	empty := func(f *donav1.FlagRule) bool {
+		return flagrule.Routes(f) && f.GetRolloutVariant() == "" && len(f.GetTargeting()) == 0
+	}
+	var problem string
+	switch {
+	case old == nil && (now.Disabled || empty(now)):
+		problem = "did not exist and was created; no existing flag was changed"
+	case empty(old) && empty(now):
+		problem = "has no rules, so this has no effect"
+	default:
+		return
+	}
+	var keys []string
+	for _, f := range config.Flags {
+		keys = append(keys, f.Flag)
+	}
+	hint := suggest("flag", now.Flag, keys)
+	if hint == "" && len(config.Endpoints) == 0 {
+		// The write succeeded, so an error costs only the suggestion.
+		reply, _ := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
+		hint = suggest("service", config.Service, reply.GetServices())
+	}
+	a.Warnf("flag %s of %s %s%s", now.Flag, config.Service, problem, hint)
+}
+
+// suggest proposes up to three similar names, by the same rule as for a mistyped command.
+func suggest(noun, typed string, names []string) string {
+	candidates := cobra.Command{SuggestionsMinimumDistance: 2}
+	for _, name := range names {
+		if name != typed {
+			candidates.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
+		}
+	}
+	near := candidates.SuggestionsFor(typed)
+	if len(near) == 0 {
+		return ""
+	}
+	return ". Did you mean " + noun + " " + strings.Join(near[:min(len(near), 3)], " or ") + "?"
+}
+
+func warnAboutDefinition(a *cliapp.App, f *donav1.FlagRule) {
+	for _, warning := range flagrule.Warnings(f) {
+		a.Warnf("%s", warning)
+	}
+}
+
+func warnAboutRouting(a *cliapp.App, old, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
+	missing := slices.DeleteFunc(flagrule.Selects(now), func(variant string) bool {
+		return slices.ContainsFunc(endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant })
+	})
+	if len(missing) > 0 {
+		a.Warnf("flag %s routes to a variant without endpoints: %s. To return a value instead, delete the flag and create it with --type",
+			now.Flag, strings.Join(missing, ", "))
+	}
+	if now.Extended && !old.GetExtended() {
+		a.Warnf("flag %s uses extended rules, so older SDKs skip the whole flag", now.Flag)
+	}
+}
+
+// warnAboutXDS prints the status warnings on how xDS clients route differently: all of
+// them, or those about one flag.
+func warnAboutXDS(a *cliapp.App, warnings []string, key string) {
+	for _, w := range warnings {
+		if strings.HasPrefix(w, "xDS clients ") && (key == "" || strings.Contains(w, "flag "+key+":") || strings.Contains(w, "flag "+key+" ")) {
+			a.Warnf("%s", w)
+		}
+	}
+}

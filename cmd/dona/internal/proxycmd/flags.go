@@ -1,0 +1,201 @@
+package proxycmd
+
+import (
+	"cmp"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/workload"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+// proxyFlags are the flags of dona proxy. resolve validates them and completes config.
+type proxyFlags struct {
+	enroll workload.TokenFlags
+
+	config proxy.Config
+
+	listen, metricsListen, accessLog   string
+	caller, region, cacheDir           string
+	cert, key                          string
+	upstreamCA, upstreamName           string
+	upstreamTLS, upstreamSPIFFE        bool
+	unitHeader, unitCookie             string
+	attributeHeaders, attributeCookies []string
+	trusted, failures, successes       []string
+	streamGrace                        time.Duration
+	outliers                           bool
+}
+
+func (f *proxyFlags) add(fs *pflag.FlagSet) {
+	c := &f.config
+	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required)")
+	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
+	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
+	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
+	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable")
+	fs.StringVar(&f.cert, "tls-cert", "", "PEM certificate chain for the listener; reloaded on change")
+	fs.StringVar(&f.key, "tls-key", "", "PEM private key for --tls-cert")
+	fs.BoolVar(&f.upstreamTLS, "upstream-tls", false, "connect to endpoints with TLS")
+	fs.StringVar(&f.upstreamCA, "upstream-ca", "", "PEM CA bundle for endpoint certificates; implies --upstream-tls (default: system CAs)")
+	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
+	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
+	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
+	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; 0 = no limit")
+	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection; must be shorter than the endpoint's keep-alive timeout")
+	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
+	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
+	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
+	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
+	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
+	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
+	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")
+	fs.StringArrayVar(&f.attributeCookies, "attribute-cookie", nil, "set a flag attribute from a cookie, as `NAME=COOKIE`; repeatable")
+	fs.StringSliceVar(&f.trusted, "trusted-proxy", nil, "IP addresses or CIDR ranges whose X-Forwarded-* headers are kept")
+	fs.Int64Var(&c.MaxBodyBytes, "max-body-bytes", 0, "respond 413 to larger request bodies, except gRPC; 0 = no limit")
+	fs.IntVar(&c.MaxConnections, "max-connections", 10_000, "maximum number of open client connections")
+	fs.DurationVar(&c.ClientTimeout, "client-timeout", time.Minute, "how long a client may stall while sending a request or reading a response")
+	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address for /metrics, /healthz and /readyz")
+	fs.StringVar(&f.accessLog, "access-log", "", "append one JSON line per request to this file; - for stdout")
+	fs.DurationVar(&c.ShutdownDelay, "shutdown-delay", 0, "how long to keep accepting connections after a signal, while /readyz fails")
+	fs.DurationVar(&c.ShutdownTimeout, "shutdown-timeout", 25*time.Second, "how long to wait for requests in flight at shutdown")
+}
+
+func (f *proxyFlags) resolve(fs *pflag.FlagSet) (err error) {
+	fs.Visit(func(flag *pflag.Flag) { err = cmp.Or(err, checkProxyFlag(flag)) })
+	if err != nil {
+		return err
+	}
+	if f.listen == "" {
+		return cliapp.Usagef("--listen is required, for example --listen 127.0.0.1:8080")
+	}
+	for _, text := range f.trusted {
+		prefix, err := netip.ParsePrefix(text)
+		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
+			prefix, err = addr.Prefix(addr.BitLen())
+		}
+		if err != nil {
+			return cliapp.Usagef("--trusted-proxy must be an IP address or a CIDR range, got %s", limits.Quote(text))
+		}
+		f.config.TrustedProxies = append(f.config.TrustedProxies, prefix)
+	}
+	return cmp.Or(
+		f.resolveTargeting("header", f.unitHeader, f.attributeHeaders),
+		f.resolveTargeting("cookie", f.unitCookie, f.attributeCookies),
+		f.resolveStatuses(), f.resolveTLS())
+}
+
+// checkProxyFlag validates one flag that was set. An empty value is usually an unset
+// shell variable, and must not silently disable TLS or expose every service.
+func checkProxyFlag(flag *pflag.Flag) error {
+	value := flag.Value.String()
+	var err error
+	switch flag.Name {
+	case "service", "caller":
+		err = limits.Service(value)
+	case "region":
+		err = limits.OptionalName(value)
+	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name":
+		if value == "" {
+			return cliapp.Usagef("--%s must not be empty", flag.Name)
+		}
+	case "unit-header", "unit-cookie":
+		if !httpguts.ValidHeaderFieldName(value) {
+			return cliapp.Usagef("--%s must be a valid %s name, got %s", flag.Name, strings.TrimPrefix(flag.Name, "unit-"), limits.Quote(value))
+		}
+	case "listen", "metrics-listen":
+		_, port, _ := net.SplitHostPort(value)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+			return cliapp.Usagef("--%s must be HOST:PORT or :PORT, got %s", flag.Name, limits.Quote(value))
+		}
+	case "upstream-timeout", "stream-grace", "shutdown-delay", "shutdown-timeout", "max-body-bytes":
+		if strings.HasPrefix(value, "-") {
+			return cliapp.Usagef("--%s must not be negative, got %s", flag.Name, value)
+		}
+	case "upstream-idle-timeout", "client-timeout", "max-connections":
+		if strings.HasPrefix(value, "-") || value == "0" || value == "0s" {
+			return cliapp.Usagef("--%s must be positive, got %s", flag.Name, value)
+		}
+	}
+	if err != nil {
+		return cliapp.Usagef("--%s %v", flag.Name, err)
+	}
+	return nil
+}
+
+func (f *proxyFlags) resolveTargeting(kind, unit string, attributes []string) error {
+	t, cookie := &f.config.Targeting, kind == "cookie"
+	if unit != "" {
+		t.Unit = append(t.Unit, proxy.Source{Name: unit, Cookie: cookie})
+	}
+	for _, text := range attributes {
+		name, source, _ := strings.Cut(text, "=")
+		if name == "" || !httpguts.ValidHeaderFieldName(source) {
+			return cliapp.Usagef("--attribute-%s must be NAME=%s, got %s", kind, strings.ToUpper(kind), limits.Quote(text))
+		}
+		if slices.ContainsFunc(t.Attributes, func(a proxy.Attribute) bool { return a.Name == name }) {
+			return cliapp.Usagef("--attribute-%s: attribute %s already has a source", kind, limits.Quote(name))
+		}
+		t.Attributes = append(t.Attributes, proxy.Attribute{Name: name, Source: proxy.Source{Name: source, Cookie: cookie}})
+	}
+	return nil
+}
+
+func (f *proxyFlags) resolveStatuses() error {
+	failure := map[int]bool{}
+	classify := func(flag string, texts []string, failed bool) error {
+		for _, text := range texts {
+			r, ok := limits.ParseStatus(text)
+			if !ok {
+				return cliapp.Usagef("%s must be a status such as 404, 4xx, 400-403 or NOT_FOUND, got %s", flag, limits.Quote(text))
+			}
+			for status := r.Low; status <= r.High; status++ {
+				failure[status] = failed
+			}
+		}
+		return nil
+	}
+	if err := cmp.Or(classify("--failure-status", f.failures, true), classify("--success-status", f.successes, false)); err != nil || len(failure) == 0 {
+		return err
+	}
+	f.config.Ingress.Failure = func(r *http.Response) bool {
+		status, byDefault := dona.Classify(r)
+		if failed, listed := failure[status]; listed {
+			return failed
+		}
+		return byDefault
+	}
+	return nil
+}
+
+func (f *proxyFlags) resolveTLS() (err error) {
+	upstream := f.upstreamTLS || f.upstreamCA != "" || f.upstreamName != ""
+	switch {
+	case (f.cert == "") != (f.key == ""):
+		return cliapp.Usagef("--tls-cert and --tls-key must be used together")
+	case upstream && f.upstreamSPIFFE:
+		return cliapp.Usagef("--upstream-spiffe cannot be combined with --upstream-tls, --upstream-ca or --upstream-server-name")
+	}
+	if f.cert != "" {
+		if f.config.Certificate, err = proxy.LoadCertificate(f.cert, f.key); err != nil {
+			return cliapp.Configf("--tls-cert and --tls-key: %v", err)
+		}
+	}
+	if upstream {
+		if f.config.Ingress.TLS, err = proxy.UpstreamTLS(f.upstreamCA, f.upstreamName); err != nil {
+			return cliapp.Configf("--upstream-ca: %v", err)
+		}
+	}
+	return nil
+}

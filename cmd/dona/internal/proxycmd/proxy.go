@@ -1,0 +1,141 @@
+// Package proxycmd implements dona proxy, which configures and runs package proxy. Package cli
+// adds it to the command tree.
+package proxycmd
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/workload"
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
+)
+
+const (
+	proxyCaller = "dona-proxy"
+	// proxyStartupWait is how long the first connections wait in the listen backlog for
+	// the routing configuration.
+	proxyStartupWait = 2 * time.Second
+)
+
+// Command returns dona proxy.
+func Command(a *cliapp.App) *cobra.Command {
+	var f proxyFlags
+	cmd := &cobra.Command{
+		Use:   "proxy --listen ADDR [--service SERVICE]",
+		Short: "Run a reverse proxy for one service or for the ingress rules",
+		Long: `Run a reverse proxy for HTTP/1.1, HTTP/2, gRPC and WebSocket traffic. It applies
+rollouts, flags and residency rules, and reports each outcome for canary analysis.
+Without --service, the ingress rules select the service by host and path.
+
+  dona proxy --listen 127.0.0.1:8080 --service checkout --unit-cookie session
+  dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge
+
+The proxy keeps serving while no host is reachable. On SIGINT or SIGTERM it finishes
+the requests in flight and exits with code 0.`,
+		Args: cliapp.Args(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := f.resolve(cmd.Flags()); err != nil {
+				return err
+			}
+			return runProxy(cmd.Context(), a, &f)
+		},
+	}
+	f.add(cmd.Flags())
+	f.enroll.AddRecovery(cmd.Flags())
+	return cmd
+}
+
+func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
+	w, err := workload.Dial(ctx, a, workload.Options{Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll},
+		dona.WithStreamGrace(f.streamGrace), dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}))
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	config := f.config
+	config.Log = w.Log
+	switch {
+	case w.Identity != nil && w.Service == "":
+		return cliapp.Configf("%s cannot report call outcomes: dona proxy requires a workload identity; see dona svid token create --service", w.Identity.ID())
+	case w.Identity != nil && f.caller != "" && f.caller != w.Service:
+		return cliapp.Usagef("--caller must match the identity's service %s, got %s", w.Service, f.caller)
+	case f.upstreamSPIFFE && w.Identity == nil:
+		return cliapp.Usagef("--upstream-spiffe requires --identity or DONA_IDENTITY")
+	case f.upstreamSPIFFE:
+		config.Ingress.TLS = proxy.UpstreamSPIFFE(w.Identity, w.Identity.ID().TrustDomain())
+	}
+	if f.accessLog == "-" {
+		config.AccessLog = os.Stdout // it has its own queue
+	} else if f.accessLog != "" {
+		file, err := os.OpenFile(f.accessLog, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o640)
+		if err != nil {
+			return cliapp.Configf("--access-log: %v", err)
+		}
+		defer func() { _ = file.Close() }()
+		config.AccessLog = file
+	}
+	public, err := listenTCP("--listen", f.listen)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = public.Close() }()
+	var admin *net.TCPListener
+	if f.metricsListen != "" {
+		if admin, err = listenTCP("--metrics-listen", f.metricsListen); err != nil {
+			return err
+		}
+		defer func() { _ = admin.Close() }()
+	}
+	server, err := proxy.New(w.Client, config)
+	if err != nil {
+		return cliapp.Usagef("%v", err)
+	}
+	if w.Identity != nil {
+		server.Register(svidmetric.Expiry(w.Identity))
+	}
+	if a.Getenv("GOGC") == "" && a.Getenv("GOMEMLIMIT") == "" {
+		proxy.TuneGC(ctx)
+	}
+	startup, cancel := context.WithTimeout(ctx, min(a.Timeout, proxyStartupWait))
+	defer cancel()
+	if err := server.Ready(startup); err != nil && ctx.Err() == nil {
+		w.Log.Warn("no routing configuration yet; responding 503 until a host provides it", "error", err)
+	}
+	if err := announceProxy(a, public, admin, config.Certificate != nil); err != nil {
+		return err
+	}
+	if err := server.Serve(ctx, public, admin); err != nil {
+		return cliapp.Failf("FAILED", "the proxy stopped: %v", err)
+	}
+	return nil
+}
+
+func listenTCP(flag, address string) (*net.TCPListener, error) {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, cliapp.Failf("FAILED", "%s: %v", flag, err)
+	}
+	return l.(*net.TCPListener), nil
+}
+
+func announceProxy(a *cliapp.App, public, admin *net.TCPListener, secure bool) error {
+	scheme := "http://"
+	if secure {
+		scheme = "https://"
+	}
+	addresses := map[string]string{"listen": public.Addr().String()}
+	lines := []string{"listening on " + scheme + public.Addr().String()}
+	if admin != nil {
+		addresses["metrics_listen"] = admin.Addr().String()
+		lines = append(lines, "metrics on http://"+admin.Addr().String()+"/metrics")
+	}
+	return a.PrintResult(addresses, lines...)
+}

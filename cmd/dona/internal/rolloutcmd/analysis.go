@@ -1,0 +1,169 @@
+package rolloutcmd
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/units"
+)
+
+// queryFlags define the analysis checks of a rollout. Most values are NAME=VALUE, where NAME
+// selects the check. A query may contain any character, including "=" and ",".
+type queryFlags struct {
+	prometheus            string
+	queries               []string
+	max                   []string
+	min                   []string
+	provider              []string
+	timeout               []string
+	delay, failures, skip []string
+	interval, config      []string
+	file                  string
+}
+
+func (q *queryFlags) add(fl *pflag.FlagSet) {
+	fl.StringVar(&q.prometheus, "prometheus", "", "base URL of the Prometheus-compatible API for --query")
+	fl.StringArrayVar(&q.queries, "query", nil, "NAME=PROMQL, an additional check; repeatable")
+	fl.StringArrayVar(&q.max, "max", nil, "NAME=VALUE, upper bound of the query's result")
+	fl.StringArrayVar(&q.min, "min", nil, "NAME=VALUE, lower bound of the query's result")
+	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, analysis plugin of the check (default prometheus); adds a check if no --query has that name")
+	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s)")
+	fl.StringArrayVar(&q.interval, "query-interval", nil, "NAME=DURATION, time between measurements (default 1s)")
+	fl.StringArrayVar(&q.config, "provider-config", nil, "NAME=JSON or NAME=@FILE, configuration of the check's plugin")
+	fl.StringArrayVar(&q.delay, "initial-delay", nil, "NAME=DURATION, wait this long before the query's first measurement")
+	fl.StringArrayVar(&q.failures, "failure-limit", nil, "NAME=COUNT, breaching measurements tolerated per step (default 0)")
+	fl.StringArrayVar(&q.skip, "skip-steps", nil, "NAME=COUNT, leading steps in which the query does not apply")
+	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")
+}
+
+func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
+	var out []*donav1.AnalysisQuery
+	byName := map[string]*donav1.AnalysisQuery{}
+	hasMax := map[string]bool{}
+	for _, text := range q.queries {
+		name, query, err := cliapp.ParseAssignment("--query", text)
+		if err != nil {
+			return nil, err
+		}
+		if byName[name] != nil {
+			return nil, cliapp.Usagef("--query names %s twice: query names must be unique", limits.Quote(name))
+		}
+		byName[name] = &donav1.AnalysisQuery{Name: name, Query: query, PrometheusUrl: q.prometheus}
+		out = append(out, byName[name])
+	}
+	// A plugin may need no query, so --provider with a new name defines a check.
+	for _, text := range q.provider {
+		name, _, err := cliapp.ParseAssignment("--provider", text)
+		if err != nil {
+			return nil, err
+		}
+		if byName[name] == nil {
+			byName[name] = &donav1.AnalysisQuery{Name: name}
+			out = append(out, byName[name])
+		}
+	}
+	each := func(flag string, texts []string, set func(query *donav1.AnalysisQuery, value string) error) error {
+		given := map[string]bool{}
+		for _, text := range texts {
+			name, value, err := cliapp.ParseAssignment(flag, text)
+			switch {
+			case err != nil:
+				return err
+			case byName[name] == nil:
+				return cliapp.Usagef("%s refers to %s, which no --query or --provider defines", flag, limits.Quote(name))
+			case given[name]:
+				return cliapp.Usagef("%s is given twice for %s", flag, limits.Quote(name))
+			}
+			given[name] = true
+			if err := set(byName[name], value); err != nil {
+				return cliapp.Usagef("%s for %s %v", flag, limits.Quote(name), err)
+			}
+		}
+		return nil
+	}
+	steps := []error{
+		each("--max", q.max, func(query *donav1.AnalysisQuery, value string) (err error) {
+			hasMax[query.GetName()] = true
+			query.MaxValue, err = parseNumber(value)
+			return err
+		}),
+		each("--min", q.min, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.HasMinValue = true
+			query.MinValue, err = parseNumber(value)
+			return err
+		}),
+		each("--provider", q.provider, func(query *donav1.AnalysisQuery, value string) error {
+			query.Provider = value
+			return limits.Name(value)
+		}),
+		each("--query-interval", q.interval, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.IntervalSeconds, err = cliapp.ParseSeconds(value)
+			return err
+		}),
+		each("--provider-config", q.config, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.Config, err = a.ReadPluginConfig("is invalid", value)
+			return err
+		}),
+		each("--initial-delay", q.delay, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.InitialDelaySeconds, err = cliapp.ParseSeconds(value)
+			return err
+		}),
+		each("--failure-limit", q.failures, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.FailureLimit, err = parseCount(value)
+			return err
+		}),
+		each("--skip-steps", q.skip, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.SkipSteps, err = parseCount(value)
+			return err
+		}),
+		each("--query-timeout", q.timeout, func(query *donav1.AnalysisQuery, value string) error {
+			d, err := units.Duration(value)
+			if err != nil || d < time.Millisecond || d > limits.MaxQueryTimeoutMS*time.Millisecond {
+				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.MaxQueryTimeoutMS*time.Millisecond)
+			}
+			query.TimeoutMs = uint32(d / time.Millisecond)
+			return nil
+		}),
+	}
+	for _, err := range steps {
+		if err != nil {
+			return nil, err
+		}
+	}
+	for _, query := range out {
+		query.NoMaxValue = !hasMax[query.GetName()]
+		if query.NoMaxValue && !query.GetHasMinValue() && query.GetProvider() == "" {
+			return nil, cliapp.Usagef("--query %s has no bound: add --max %s=VALUE or --min %s=VALUE", limits.Quote(query.GetName()), query.GetName(), query.GetName())
+		}
+		if query.GetPrometheusUrl() == "" && query.GetProvider() == "" {
+			return nil, cliapp.Usagef("--query requires --prometheus URL")
+		}
+	}
+	if q.prometheus != "" && len(out) == 0 {
+		return nil, cliapp.Usagef("--prometheus requires at least one --query")
+	}
+	fromFile, err := q.read(a)
+	return append(out, fromFile...), err
+}
+
+func parseNumber(text string) (float64, error) {
+	v, err := strconv.ParseFloat(text, 64)
+	if err != nil || v != v || v-v != 0 {
+		return 0, fmt.Errorf("must be a finite number, got %s", limits.Quote(text))
+	}
+	return v, nil
+}
+
+func parseCount(text string) (uint32, error) {
+	n, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return 0, fmt.Errorf("must be a non-negative integer, got %s", limits.Quote(text))
+	}
+	return uint32(n), nil
+}

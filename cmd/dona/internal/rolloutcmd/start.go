@@ -1,0 +1,177 @@
+package rolloutcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// startFlags are the flags of dona rollout start.
+type startFlags struct {
+	canary, stable   string
+	steps            string
+	step             time.Duration
+	gates            gateFlags
+	minRequests      uint32
+	queries          queryFlags
+	supersede, retry bool
+	watch            bool
+}
+
+func startCommand(a *cliapp.App) *cobra.Command {
+	var f startFlags
+	cmd := &cobra.Command{
+		Use:   "start SERVICE --canary VARIANT --stable VARIANT",
+		Short: "Start a canary rollout",
+		Long: `Start a canary rollout. The canary receives each step's share of the traffic in
+turn, and advances when the step duration has elapsed and every check passes.
+A breach rolls it back. Missing data holds it at the current step.
+
+The error gate evaluates the calls that clients report. --gate sequential is
+recommended: it rarely mistakes noise for a bad canary.
+
+  dona rollout start checkout --canary v2 --stable v1 --gate sequential \
+    --steps 0:approve,0.5:2m,25,100 --max-error 1 --max-latency 300ms --reshuffle
+
+Add checks from an analysis plugin with --query:
+
+  dona rollout start checkout --canary v2 --stable v1 --steps 5,25,100 --step 30s \
+    --prometheus http://127.0.0.1:9090 \
+    --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="v2"}[1m])))' \
+    --max p99=0.5
+
+--analysis-file accepts every setting of a check: a JSON array of
+dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			request, err := f.request(a, args[0])
+			if err != nil {
+				return err
+			}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return startRollout(a, c, request, f.watch) })
+		},
+	}
+	fl := cmd.Flags()
+	fl.StringVar(&f.canary, "canary", "", "the variant to introduce")
+	f.add(fl)
+	fl.BoolVarP(&f.watch, "watch", "w", false, "watch the rollout until it finishes")
+	return cmd
+}
+
+// add adds the flags that rollouts and canary deployments share.
+func (f *startFlags) add(fl *pflag.FlagSet) {
+	fl.StringVar(&f.stable, "stable", "", "the variant that currently serves")
+	fl.StringVar(&f.steps, "steps", "5,25,50,100", "increasing canary percentages that end at 100, each as PERCENT[:DURATION][:approve]")
+	fl.DurationVar(&f.step, "step", 30*time.Second, "default step duration, in whole seconds")
+	f.gates.add(fl)
+	fl.Uint32Var(&f.minRequests, "min-requests", 20, "canary requests required in each step")
+	fl.BoolVar(&f.supersede, "supersede", false, "replace the rollout in progress")
+	fl.BoolVar(&f.retry, "retry", false, "allow a canary that was rolled back before; lifts its quarantine")
+	f.queries.add(fl)
+}
+
+func (f *startFlags) request(a *cliapp.App, service string) (*donav1.StartRolloutRequest, error) {
+	if err := limits.Name(f.canary); err != nil {
+		return nil, cliapp.Usagef("--canary %v", err)
+	}
+	request, err := f.plan(a)
+	if err != nil {
+		return nil, err
+	}
+	request.Service, request.CanaryVariant = service, f.canary
+	return request, nil
+}
+
+// plan returns the request without its service and canary.
+func (f *startFlags) plan(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
+	if err := limits.Name(f.stable); err != nil {
+		return nil, cliapp.Usagef("--stable %v", err)
+	}
+	steps, err := parseSteps(f.steps)
+	if err != nil {
+		return nil, err
+	}
+	request := &donav1.StartRolloutRequest{
+		StableVariant: f.stable, Schedule: steps, MinRequests: f.minRequests, Supersede: f.supersede, Retry: f.retry,
+	}
+	if request.StepSeconds, err = cliapp.WholeUnits(f.step, time.Second); err != nil {
+		return nil, cliapp.Usagef("--step %v", err)
+	}
+	if request.Analysis, err = f.queries.parse(a); err != nil {
+		return nil, err
+	}
+	if err := f.gates.apply(request, a.Stderr); err != nil {
+		return nil, err
+	}
+	return withPlainSteps(request), nil
+}
+
+// withPlainSteps replaces the schedule with steps if the request uses only what
+// every host version supports. Otherwise it keeps the schedule, which an older host
+// rejects instead of silently ignoring the settings that it does not know.
+func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
+	plain := &donav1.StartRolloutRequest{
+		StableVariant: r.StableVariant, Schedule: r.Schedule, StepSeconds: r.StepSeconds, MaxErrorPercent: r.MaxErrorPercent,
+		MinRequests: r.MinRequests, Analysis: r.Analysis, Supersede: r.Supersede, Retry: r.Retry,
+	}
+	tolerant := func(q *donav1.AnalysisQuery) bool { return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps != 0 }
+	if !proto.Equal(plain, r) || slices.ContainsFunc(r.Analysis, tolerant) {
+		return r
+	}
+	for _, step := range r.Schedule {
+		if step.BasisPoints == 0 || step.BasisPoints%100 != 0 || step.Seconds != 0 || step.Approval {
+			return r
+		}
+		plain.Steps = append(plain.Steps, step.BasisPoints/100)
+	}
+	plain.Schedule = nil
+	return plain
+}
+
+// parseSteps reads a comma-separated list of PERCENT[:DURATION][:approve].
+func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
+	for part := range strings.SplitSeq(text, ",") {
+		fields := strings.Split(strings.TrimSpace(part), ":")
+		step := &donav1.RolloutStep{}
+		if step.BasisPoints, err = cliapp.ParseBasisPoints(fields[0]); err != nil {
+			return nil, cliapp.Usagef("--steps: each step %v", err)
+		}
+		for _, option := range fields[1:] {
+			if option == "approve" {
+				step.Approval = true
+			} else if step.Seconds != 0 {
+				return nil, cliapp.Usagef("--steps has %s: expected PERCENT[:DURATION][:approve]", limits.Quote(part))
+			} else if step.Seconds, err = cliapp.ParseSeconds(option); err != nil {
+				return nil, cliapp.Usagef("--steps has %s: expected PERCENT[:DURATION][:approve], and the duration %v", limits.Quote(part), err)
+			}
+		}
+		steps = append(steps, step)
+	}
+	return steps, nil
+}
+
+func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, watch bool) error {
+	service := request.GetService()
+	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
+		return err
+	}
+	if !watch {
+		return showRollout(a, c, service)
+	}
+	if !a.JSON && !a.Screen.Live() {
+		if err := a.PrintLines(fmt.Sprintf("%s: the rollout of %s has started", render.Clean(service), render.Clean(request.GetCanaryVariant()))); err != nil {
+			return err
+		}
+	}
+	return watchLatest(a, c, service, time.Duration(request.GetStepSeconds())*time.Second)
+}

@@ -1,0 +1,135 @@
+package servicecmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+)
+
+func ingressCommand(a *cliapp.App) *cobra.Command {
+	return cliapp.Group("ingress", "Manage ingress rules",
+		ingressSetCommand(a), ingressListCommand(a), ingressDeleteCommand(a))
+}
+
+// parseRoute parses HOST or HOST/PATH.
+func parseRoute(text string) (host, prefix string, err error) {
+	host, rest, found := strings.Cut(text, "/")
+	prefix = "/" + rest
+	if err := ingress.CheckHost(host); err != nil {
+		return "", "", cliapp.Usagef("invalid host %s in HOST/PATH: %v", limits.Quote(host), err)
+	}
+	if err := ingress.CheckPrefix(prefix); found && err != nil {
+		return "", "", cliapp.Usagef("invalid path %s in HOST/PATH: %v", limits.Quote(prefix), err)
+	}
+	return host, prefix, nil
+}
+
+func ingressSetCommand(a *cliapp.App) *cobra.Command {
+	var regions []string
+	cmd := &cobra.Command{
+		Use:   "set SERVICE HOST[/PATH]",
+		Short: "Route requests for a hostname and path prefix to a service",
+		Long: `Route requests for a hostname and path prefix to a service. HOST is an exact name or a
+wildcard such as *.example.com. An exact name takes precedence over a wildcard; after
+that the longest prefix wins. Prefixes match whole path segments.
+
+  dona ingress set checkout shop.example.com/api --region eu-west
+  dona ingress set pages '*.example.com'`,
+		Args: cliapp.Args("SERVICE", "HOST/PATH"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			host, prefix, err := parseRoute(args[1])
+			if err != nil {
+				return err
+			}
+			if err := cliapp.CheckRegions(regions); err != nil {
+				return err
+			}
+			rule := &donav1.Ingress{Service: args[0], Host: host, PathPrefix: prefix, AllowedRegions: regions}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				request := &donav1.SetIngressRequest{Service: rule.Service, Host: host, PathPrefix: prefix, AllowedRegions: regions}
+				if _, err := cliapp.Call(c, "ingress of "+rule.Service, c.Control.SetIngress, request); err != nil {
+					return err
+				}
+				return a.Print(rule, func() []string { return a.Style().Ingresses([]*donav1.Ingress{rule}) })
+			})
+		},
+	}
+	cmd.Flags().StringSliceVar(&regions, "region", nil, "region allowed to serve these requests; may be repeated")
+	return cmd
+}
+
+func ingressDeleteCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "delete SERVICE HOST[/PATH]",
+		Short: "Delete a rule",
+		Args:  cliapp.Args("SERVICE", "HOST/PATH"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			host, prefix, err := parseRoute(args[1])
+			if err != nil {
+				return err
+			}
+			request := &donav1.SetIngressRequest{Service: args[0], Host: host, PathPrefix: prefix, Delete: true}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				return cliapp.CallAndPrint(c, "ingress of "+args[0], c.Control.SetIngress, request, func(*donav1.Empty) []string {
+					return []string{fmt.Sprintf("%s%s no longer routes to %s", render.Clean(host), render.Clean(prefix), args[0])}
+				})
+			})
+		},
+	}
+}
+
+func ingressListCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list [SERVICE]",
+		Short: "List the ingress rules of one service or of all services",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return nil
+			}
+			return cliapp.Args("SERVICE")(cmd, args)
+		},
+		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
+			rules, err := listIngresses(c, args)
+			if err != nil {
+				return err
+			}
+			return a.Print(&donav1.StatusReply{Ingresses: rules}, func() []string {
+				if len(rules) == 0 {
+					return []string{"no ingress rules"}
+				}
+				return a.Style().Ingresses(rules)
+			})
+		}),
+	}
+}
+
+// listIngresses returns the rules of the given services, or of all services if none is given.
+func listIngresses(c *cliapp.Conn, services []string) (rules []*donav1.Ingress, err error) {
+	all := len(services) == 0
+	if all {
+		reply, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
+		if err != nil {
+			return nil, err
+		}
+		services = slices.Sorted(slices.Values(reply.GetServices()))
+	}
+	for _, service := range services {
+		reply, err := c.Status(service)
+		if all && cliapp.HasKind(err, "NOT_FOUND") {
+			continue // deleted since it was listed
+		}
+		if err != nil {
+			return nil, err
+		}
+		rules = append(rules, reply.GetIngresses()...)
+	}
+	return rules, nil
+}

@@ -1,0 +1,161 @@
+package servicecmd
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+func policyCommand(a *cliapp.App) *cobra.Command {
+	return cliapp.Group("policy", "Manage a service's data residency, load balancing and health checks",
+		policySetCommand(a), policyGetCommand(a))
+}
+
+type policyFlags struct {
+	regions, reporters        []string
+	rule                      string
+	clear, hold, holdSet      bool
+	strategy, strategyConfig  string
+	probe, probeConfig        string
+	perBatch, perBatchSet     bool
+	lastResort, lastResortSet bool
+}
+
+func policySetCommand(a *cliapp.App) *cobra.Command {
+	var f policyFlags
+	cmd := &cobra.Command{
+		Use:   "set SERVICE",
+		Short: "Update a service's policy; omitted settings are unchanged",
+		Long: `Update a service's policy. Omitted settings are unchanged.
+
+  dona policy set checkout --region eu-west,eu-central --rule-id gdpr-1
+  dona policy set checkout --strategy round-robin
+  dona policy set checkout --strategy consistent-hash --strategy-config '{"max_load_percent": 150}'
+  dona policy set checkout --probe http --probe-config '{"path": "/healthz"}'
+  dona policy set checkout --probe none
+  dona policy set checkout --hold-new-variants
+  dona policy set checkout --last-resort=false
+  dona policy set checkout --reporter edge,shop
+  dona policy set checkout --clear-residency`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f.holdSet = cmd.Flags().Changed("hold-new-variants")
+			f.perBatchSet = cmd.Flags().Changed("audit-per-batch")
+			f.lastResortSet = cmd.Flags().Changed("last-resort")
+			request, err := f.request(a, args[0])
+			if err != nil {
+				return err
+			}
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				if request.Residency != nil && !cmd.Flags().Changed("rule-id") { // the host replaces the whole rule
+					current, err := c.StatusIfExists(args[0])
+					if err != nil {
+						return err
+					}
+					request.Residency.RuleId = current.GetPolicy().GetResidency().GetRuleId()
+				}
+				if _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); err != nil {
+					return err
+				}
+				return showPolicy(a, c, args[0])
+			})
+		},
+	}
+	fl := cmd.Flags()
+	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable; replaces the current list")
+	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
+	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
+	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
+	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
+	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
+	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
+	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
+	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
+	fl.StringVar(&f.probe, "probe", "", "probe plugin for the endpoints, or none")
+	fl.StringVar(&f.probeConfig, "probe-config", "", "plugin configuration: JSON or @FILE")
+	return cmd
+}
+
+func (f *policyFlags) request(a *cliapp.App, service string) (*donav1.SetServicePolicyRequest, error) {
+	request := &donav1.SetServicePolicyRequest{
+		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
+	}
+	if f.perBatchSet {
+		request.AuditPerBatch = &f.perBatch
+	}
+	if request.ClearReporters = slices.Contains(f.reporters, "*"); !request.ClearReporters {
+		request.Reporters = f.reporters
+	}
+	for _, reporter := range request.Reporters {
+		if err := limits.Service(reporter); err != nil {
+			return nil, cliapp.Usagef("--reporter %v", err)
+		}
+	}
+	if f.lastResortSet {
+		request.LastResort = &f.lastResort
+	}
+	if f.holdSet {
+		request.HoldNewVariants = &f.hold
+	}
+	switch {
+	case f.clear && len(f.regions) > 0:
+		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
+	case len(f.regions)+len(f.reporters) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && !f.lastResortSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+		return nil, cliapp.Usagef("nothing to change; see dona policy set --help")
+	}
+	if f.rule != "" && len(f.regions) == 0 {
+		return nil, cliapp.Usagef("--rule-id requires --region")
+	}
+	if err := cliapp.CheckRegions(f.regions); err != nil {
+		return nil, err
+	}
+	if len(f.regions) > 0 {
+		request.Residency = &donav1.ResidencyPolicy{AllowedRegions: f.regions, RuleId: f.rule}
+	}
+	for _, c := range []struct {
+		flag, text string
+		set        **structpb.Struct
+	}{
+		{"--strategy-config", f.strategyConfig, &request.StrategyConfig},
+		{"--probe-config", f.probeConfig, &request.ProbeConfig},
+	} {
+		if c.text == "" {
+			continue
+		}
+		config, err := a.ReadPluginConfig(c.flag, c.text)
+		if err != nil {
+			return nil, err
+		}
+		*c.set = config
+	}
+	return request, nil
+}
+
+func policyGetCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "get SERVICE",
+		Short: "Show a service's policy and the plan in use",
+		Args:  cliapp.Args("SERVICE"),
+		RunE:  a.RunWithHost(func(c *cliapp.Conn, args []string) error { return showPolicy(a, c, args[0]) }),
+	}
+}
+
+func showPolicy(a *cliapp.App, c *cliapp.Conn, service string) error {
+	reply, err := c.Status(service)
+	if err != nil {
+		return err
+	}
+	policy := reply.GetPolicy()
+	if policy == nil {
+		policy = &donav1.ServicePolicy{Residency: reply.GetConfig().GetResidency()}
+	}
+	for _, warning := range reply.GetWarnings() {
+		a.Warnf("%s", warning)
+	}
+	return a.Print(policy, func() []string { return a.Style().Policy(reply) })
+}

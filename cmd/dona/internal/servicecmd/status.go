@@ -1,0 +1,114 @@
+// Package servicecmd implements the commands that show and configure a service: status,
+// services, service, policy, share and ingress. Package cli adds them to the command tree.
+package servicecmd
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Commands returns the top-level commands of this package.
+func Commands(a *cliapp.App) []*cobra.Command {
+	return []*cobra.Command{statusCommand(a), servicesCommand(a), serviceCommand(a), policyCommand(a), shareCommand(a), ingressCommand(a)}
+}
+
+func statusCommand(a *cliapp.App) *cobra.Command {
+	var watch bool
+	cmd := &cobra.Command{
+		Use:   "status [SERVICE]",
+		Short: "Show endpoints, weights, rollout and flags of one service or of all services",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				if watch {
+					return cliapp.Usagef("dona status --watch requires a SERVICE")
+				}
+				return nil
+			}
+			return cliapp.Args("SERVICE")(cmd, args)
+		},
+		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
+			switch {
+			case len(args) == 0:
+				return showOverview(a, c)
+			case watch:
+				return watchStatus(a, c, args[0])
+			}
+			reply, err := c.Status(args[0])
+			if err != nil {
+				return err
+			}
+			return a.Print(reply, func() []string { return a.Style().Status(reply) })
+		}),
+	}
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch for changes")
+	return cmd
+}
+
+func servicesCommand(a *cliapp.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "services",
+		Short: "List services",
+		Args:  cliapp.Args(),
+		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
+			return cliapp.CallAndPrint(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{}, func(reply *donav1.ListServicesReply) []string {
+				if len(reply.GetServices()) == 0 {
+					return []string{noServicesMessage(c)}
+				}
+				return slices.Sorted(slices.Values(reply.GetServices()))
+			})
+		}),
+	}
+}
+
+func noServicesMessage(c *cliapp.Conn) string {
+	return "the host at " + c.Target + " has no services yet; a service is created with its first endpoint, flag or policy"
+}
+
+// showOverview prints a summary of every service, or only their names with --json.
+func showOverview(a *cliapp.App, c *cliapp.Conn) error {
+	reply, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
+	if err != nil {
+		return err
+	}
+	if a.JSON {
+		return a.PrintProto(reply)
+	}
+	if len(reply.GetServices()) == 0 {
+		return a.PrintLines(noServicesMessage(c))
+	}
+	var all []*donav1.StatusReply
+	for _, service := range slices.Sorted(slices.Values(reply.GetServices())) {
+		one, err := c.Status(service)
+		if cliapp.HasKind(err, "NOT_FOUND") {
+			continue // deleted since it was listed
+		}
+		if err != nil {
+			return err
+		}
+		all = append(all, one)
+	}
+	return a.PrintLines(a.Style().Overview(all)...)
+}
+
+func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {
+	return a.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
+		if a.JSON {
+			return false, a.PrintProto(reply)
+		}
+		return false, a.Draw(a.Style().Status(reply))
+	})
+}
+
+func serviceCommand(a *cliapp.App) *cobra.Command {
+	list := servicesCommand(a)
+	list.Use = "list"
+	return cliapp.Group("service", "List and delete services", list,
+		a.DeleteCommand("service", "SERVICE", "Permanently delete a service and all its settings, releases and artifacts; keep its audit log",
+			func(c *cliapp.Conn, name, reason string) (*donav1.Empty, error) {
+				return cliapp.Call(c, "delete", c.Control.DeleteService, &donav1.DeleteServiceRequest{Service: name, Reason: reason})
+			}))
+}

@@ -1,0 +1,77 @@
+// Package workload enrolls and renews workload identities, and creates the SDK client of a
+// long-running command. dona proxy, dona register and dona svid call it.
+package workload
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"regexp"
+	"strings"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+// nonWorkloadPath matches the SPIFFE ID paths of Dodona's other roles.
+var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|controller|[^/]+/(worker|checker))/[^/]+$`)
+
+// Options configure the SDK client of a long-running command.
+type Options struct {
+	Caller   string // caller service; a workload identity's own service overrides it
+	Region   string // caller region, or empty
+	CacheDir string // empty = no disk cache
+	Enroll   TokenFlags
+}
+
+// Workload is the SDK client of a long-running command. It outlives the command's context,
+// which a signal cancels, so that the command can drain before Close.
+type Workload struct {
+	Client   *dona.Client
+	Log      *slog.Logger          // stderr; JSON with --json
+	Identity cliapp.IdentitySource // nil without mTLS
+	Service  string                // of the identity; empty unless it is a workload identity
+}
+
+// Dial creates a client from the global flags without waiting for a host.
+// Identity files are reloaded on change, and a workload identity is kept renewed.
+func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (*Workload, error) {
+	hosts, err := a.HostAddress()
+	if err != nil {
+		return nil, err
+	}
+	if a.Timeout <= 0 {
+		return nil, cliapp.Usagef("--timeout must be positive, got %s", a.Timeout)
+	}
+	w := &Workload{Log: a.ServiceLogger()}
+	options := []dona.Option{dona.WithLogger(w.Log), dona.WithCacheDir(o.CacheDir)}
+	if w.Identity, err = openIdentity(ctx, a, hosts, o.Enroll, w.Log); err != nil {
+		return nil, err
+	}
+	if w.Identity != nil {
+		if service, ok := strings.CutPrefix(w.Identity.ID().Path(), "/svc/"); ok {
+			w.Service = service
+		} else if !nonWorkloadPath.MatchString(w.Identity.ID().Path()) {
+			w.Service = o.Caller // a foreign ID: the host checks this against identity.roles_file
+		}
+		options = append(options, dona.WithIdentity(w.Identity))
+	}
+	options = append(options, dona.WithCaller(cmp.Or(w.Service, o.Caller), o.Region))
+	if w.Client, err = dona.Dial(context.WithoutCancel(ctx), hosts, append(options, extra...)...); err != nil {
+		w.Close()
+		return nil, cliapp.Usagef("%v", err)
+	}
+	return w, nil
+}
+
+// Close deregisters endpoints and sends pending reports, within two seconds.
+func (w *Workload) Close() {
+	if w.Client != nil {
+		if err := w.Client.Close(); err != nil {
+			w.Log.Warn("could not deliver the final updates to a host", "error", err)
+		}
+	}
+	if w.Identity != nil {
+		_ = w.Identity.Close()
+	}
+}
