@@ -1,9 +1,13 @@
+//go:build unix
+
 package cli_test
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -14,19 +18,14 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/demo"
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
-// startHost builds the host program and runs it on its own data and ports until
-// the test ends. It returns its addresses, the second where tokens are taken, and its
-// data directory.
+// startHost runs dona-host until the test ends. It returns its gRPC, bootstrap and HTTP
+// addresses, and its data directory.
 func startHost(t *testing.T) (addresses []string, dataDir string) {
 	dir := t.TempDir()
-	program := filepath.Join(dir, "dona-host")
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, "github.com/dodona-project/dodona/cmd/dona-host")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build of the host: %v\n%s", err, out)
-	}
+	program := filepath.Join(systest.Programs(t), "dona-host")
 	addresses = freeAddresses(t, 3)
 	var log bytes.Buffer
 	dataDir = filepath.Join(dir, "data")
@@ -43,18 +42,6 @@ func startHost(t *testing.T) (addresses []string, dataDir string) {
 		}
 	})
 	return addresses, dataDir
-}
-
-// freeAddresses returns addresses for programs to listen on.
-func freeAddresses(t *testing.T, n int) []string {
-	addresses := make([]string, n)
-	for i := range addresses {
-		var err error
-		if addresses[i], err = loopback.Free(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return addresses
 }
 
 // TestAgainstTheHost runs testdata/host against the real program, with a real
@@ -75,7 +62,7 @@ func runHostScripts(t *testing.T, dir string) {
 	}
 	t.Parallel()
 	addresses, dataDir := startHost(t)
-	address := addresses[0]
+	address, unused := addresses[0], freeAddresses(t, 1)[0]
 	stdin, hold := io.Pipe()
 	served := make(chan error, 1)
 	go func() {
@@ -99,13 +86,24 @@ func runHostScripts(t *testing.T, dir string) {
 				env.Setenv("DONA_HOST", address)
 				env.Setenv("DONA_BOOTSTRAP", addresses[1])
 				env.Setenv("DATA", dataDir)
-				return nil
+				env.Setenv("NO_HOST", unused)
+				return expandJSONFiles(env)
 			},
 			Cmds: map[string]func(*testscript.TestScript, bool, []string){
 				"code": wantCode, "validjson": validJSON, "interrupt": scriptCommands["interrupt"], "eventually": eventually, "serve": serve, "token": takeToken,
 			},
 		})
 	})
+}
+
+// expandJSONFiles replaces variables such as $NO_HOST in a script's JSON files.
+func expandJSONFiles(env *testscript.Env) error {
+	names, err := filepath.Glob(filepath.Join(env.WorkDir, "*.json"))
+	for _, name := range names {
+		text, readErr := os.ReadFile(name)
+		err = errors.Join(err, readErr, os.WriteFile(name, []byte(os.Expand(string(text), env.Getenv)), 0o600))
+	}
+	return err
 }
 
 func takeToken(ts *testscript.TestScript, _ bool, args []string) {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/host/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -49,10 +50,11 @@ func fakeOf(ts *testscript.TestScript) *fakeHost { return ts.Value(hostKey{}).(*
 //	validjson FILE      each line of FILE is JSON
 //	code N dona ...     run dona and want this exit code
 //
-// At $MUTE_HOST connections are taken and nothing is ever said. On Unix
-// there are also interrupt and brokenpipe, see there.
+// $MUTE_HOST accepts connections and never responds. Nothing listens at $NO_HOST and
+// $NO_OTHER_HOST. On Unix, process_test.go adds the commands interrupt and brokenpipe.
 func TestScripts(t *testing.T) {
 	t.Parallel()
+	unused := freeAddresses(t, 2)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,
@@ -73,10 +75,24 @@ func TestScripts(t *testing.T) {
 			}
 			env.Defer(func() { _ = mute.Close() })
 			env.Setenv("MUTE_HOST", mute.Addr().String())
+			env.Setenv("NO_HOST", unused[0])
+			env.Setenv("NO_OTHER_HOST", unused[1])
 			return nil
 		},
 		Cmds: scriptCommands,
 	})
+}
+
+// freeAddresses reserves loopback addresses for this process.
+func freeAddresses(t *testing.T, n int) []string {
+	addresses := make([]string, n)
+	for i := range addresses {
+		var err error
+		if addresses[i], err = loopback.Free(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return addresses
 }
 
 // scriptCommands are the commands above; some need a platform and add themselves.
