@@ -32,12 +32,12 @@ func (s *accessServer) RevokeApiToken(ctx context.Context, req *donav1.RevokeApi
 
 // GetCaller describes the caller.
 func (s *accessServer) GetCaller(ctx context.Context, _ *donav1.GetCallerRequest) (*donav1.Caller, error) {
-	c := who(ctx)
-	reply := &donav1.Caller{Actor: c.actor, Services: c.scope}
-	if own := c.service(); own != "" {
+	c := FromContext(ctx)
+	reply := &donav1.Caller{Actor: c.Actor, Services: c.Scope}
+	if own := c.Service(); own != "" {
 		reply.Services = []string{own}
 	}
-	for _, role := range c.roles {
+	for _, role := range c.Roles {
 		reply.Roles = append(reply.Roles, string(role))
 	}
 	return reply, nil

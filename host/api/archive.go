@@ -55,7 +55,7 @@ func (s *HostAdmin) checkBeforeBackup(ctx context.Context) (f audit.Findings) {
 		f, err = s.Archive.Check(ctx, backupReadTime)
 	}
 	if err != nil {
-		f.Problems = append(f.Problems, clip("cannot check that the audit archive is complete: "+err.Error()))
+		f.Problems = append(f.Problems, Truncate("cannot check that the audit archive is complete: "+err.Error()))
 	}
 	return f
 }

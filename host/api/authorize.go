@@ -1,36 +1,36 @@
 package api
 
 import (
-	"slices"
 	"strings"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/plugins"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // errOutOfScope does not reveal whether the service exists.
 var errOutOfScope = refusal.New(refusal.Denied, "the request does not name one of this deployer's services; dona whoami lists them")
 
-func (c caller) isDeployer() bool { return slices.Contains(c.roles, Deployer) }
-
-// sees reports whether an operator may know of a service.
-func (c caller) sees(service string) bool {
-	return !c.may([]Role{Deployer, Evaluator}) || c.scope.Allows(service)
+// CanSee reports whether an operator may know of a service.
+func (c *Caller) CanSee(service string) bool {
+	return !c.HasRole(Deployer, Evaluator) || c.Scope.Allows(service)
 }
 
-// authorize applies the restrictions that depend on the request's content. A deployer
+// Authorize applies the restrictions that depend on the request's content. A deployer
 // is denied any request whose service is unknown here.
-func (c *caller) authorize(req any) error {
-	if c.token && createsOperator(req) {
+func (c *Caller) Authorize(req any) error {
+	if c.Token && createsOperator(req) {
 		return refusal.New(refusal.Denied, "an API token cannot create operator or host credentials; use an admin certificate")
 	}
-	if !c.isDeployer() {
+	if !c.HasRole(Deployer) {
 		return nil
 	}
 	var service string
@@ -55,7 +55,7 @@ func (c *caller) authorize(req any) error {
 	case interface{ GetReleaseId() string }:
 		service, _, _ = strings.Cut(r.GetReleaseId(), "/")
 	}
-	if !c.scope.Allows(service) {
+	if !c.Scope.Allows(service) {
 		return errOutOfScope
 	}
 	return denySecretReferences(req.(proto.Message))
@@ -74,17 +74,27 @@ func createsOperator(req any) bool {
 	return false
 }
 
-// forRenewal undoes the role mapping. A caller may renew the ID in its certificate,
-// but must not obtain a certificate for the ID that it is mapped to.
-func (c *caller) forRenewal() (*caller, error) {
-	if !c.mapped {
-		return c, nil
+// A deployer configures plugins that run with the host's secrets and network access, and
+// reads their results. The checks below keep it from using either. They can
+// compare keys exactly, because the built-in schemas reject any other spelling.
+
+func denySecretReferences(req proto.Message) error {
+	return protorange.Range(req.ProtoReflect(), func(at protopath.Values) error {
+		if m, ok := at.Index(-1).Value.Interface().(protoreflect.Message); ok {
+			if v, ok := m.Interface().(*structpb.Value); ok && strings.HasPrefix(v.GetStringValue(), plugins.SecretPrefix) {
+				return refusal.New(refusal.Denied, "a secret: reference in a plugin configuration requires the admin role")
+			}
+		}
+		return nil
+	})
+}
+
+func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {
+	switch {
+	case req.Residency != nil || req.ClearResidency || req.AuditPerBatch != nil:
+		return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
+	case req.ProbeConfig.GetFields()["allow"] != nil:
+		return refusal.New(refusal.Denied, "allow in a probe configuration requires the admin role")
 	}
-	id, err := identity.ParseID(c.actor)
-	if err != nil {
-		return nil, status.Error(codes.PermissionDenied, "this identity comes from another PKI; renew it with its issuer")
-	}
-	own := callerOf(id)
-	own.leaf = c.leaf
-	return own, nil
+	return nil
 }

@@ -2,21 +2,69 @@ package api
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"net"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/dodona-project/dodona/host/identity"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/peer"
 )
 
-// NewBootstrapTLS is NewBootstrap over TLS with the host's certificate. With
-// allowPlaintext, the same port also serves clients that do not use TLS.
-func NewBootstrapTLS(issuer *identity.Issuer, id Identity, allowPlaintext bool, log hclog.Logger) *grpc.Server {
+// The bootstrap rate limits make guessing tokens impractical, but let a fleet start at once.
+var (
+	bootstrapPerAddress = Rule{Rate: 20, Burst: 200}
+	bootstrapTotal      = Rule{Rate: 500, Burst: 2000}
+)
+
+// NewBootstrapServer returns a rate-limited server for callers that have no valid identity.
+// It authenticates no one: its handlers must verify the token or certificate.
+func NewBootstrapServer(creds credentials.TransportCredentials, log hclog.Logger) *grpc.Server {
+	b := &bootstrapGuard{log: log, limiters: newRateLimiters()}
+	return grpc.NewServer(
+		grpc.Creds(creds),
+		grpc.ChainUnaryInterceptor(b.unary),
+		grpc.MaxConcurrentStreams(32),
+		grpc.MaxRecvMsgSize(IdentityMessage),
+		grpc.MaxHeaderListSize(8<<10),
+		grpc.ConnectionTimeout(5*time.Second),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second, MaxConnectionIdle: time.Minute}),
+	)
+}
+
+type bootstrapGuard struct {
+	log      hclog.Logger
+	limiters *rateLimiters
+}
+
+func (b *bootstrapGuard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
+	defer recoverCall(b.log, nil, info.FullMethod, &err)
+	var address string
+	if p, ok := peer.FromContext(ctx); ok {
+		address = hostOf(p.Addr)
+	}
+	// The address is checked first, so that its rejected calls do not use up the total.
+	if wait := b.limiters.take(info.FullMethod, address, bootstrapPerAddress); wait > 0 {
+		return nil, rateLimitError(bootstrapPerAddress, wait)
+	}
+	if wait := b.limiters.take(info.FullMethod, "everyone", bootstrapTotal); wait > 0 {
+		return nil, rateLimitError(bootstrapTotal, wait)
+	}
+	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
+	defer cancel()
+	resp, err = handler(ctx, req)
+	return resp, FromError(b.log, info.FullMethod, err)
+}
+
+// BootstrapTLS returns credentials that present the host's certificate and request, but do
+// not verify, the client's. With allowPlaintext, they also accept clients without TLS.
+func BootstrapTLS(id Identity, allowPlaintext bool) credentials.TransportCredentials {
 	config := tlsconfig.TLSServerConfig(id)
 	config.MinVersion = tls.VersionTLS13
 	// The handshake proves possession of the key. The issuer verifies the certificate,
@@ -26,7 +74,7 @@ func NewBootstrapTLS(issuer *identity.Issuer, id Identity, allowPlaintext bool, 
 	if allowPlaintext {
 		creds = optionalTLS{creds}
 	}
-	return newBootstrap(issuer, creds, log)
+	return creds
 }
 
 // optionalTLS chooses between TLS and plaintext by the client's first byte.

@@ -2,50 +2,91 @@ package api
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
-	"strings"
+	"context"
+	"crypto/x509"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+	"google.golang.org/grpc/encoding"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 )
 
-// Bounds are of what one peer sends and keeps open. What is 0 has its default.
-type Bounds struct {
-	MessageBytes   int           // of one message received; 0 = 4 MiB. Rules may allow less
-	Streams        uint32        // calls at once on one connection: gRPC lets more wait at the client; 0 = 250
-	StreamDuration time.Duration // of a stream of a worker or checker; 0 = no bound
+// guardOptions configures a [Guard]. Fields without a comment are documented in api.Options.
+type guardOptions struct {
+	Dev, Plaintext bool
+	Identity       Identity
+	TrustDomain    spiffeid.TrustDomain
+	Roles          *access.Mapping
+	Revocations    Revocations
+	Reauthorise    time.Duration
+	Tokens         *access.Tokens // verifies API tokens
 
-	KeepaliveTime    time.Duration // without a byte, until the host asks whether the peer is there; 0 = 20 s
-	KeepaliveTimeout time.Duration // for the answer; 0 = 10 s
-	KeepaliveMinTime time.Duration // that a peer has to wait between two such questions; 0 = 10 s
+	Policy          map[string]Rule // by full method name
+	WaitingForStore bool            // reject the methods that need the store
+	Monitor         *cluster.Monitor
+	Environment     string
+	Published       Environment
+
+	Caps        Caps
+	Bounds      Bounds
+	SendTimeout time.Duration
+	Memory      func() (used, limit uint64)
+
+	Codec      encoding.CodecV2 // encodes gRPC responses
+	Logger     hclog.Logger
+	Registerer prometheus.Registerer
 }
 
-func (b Bounds) filled() Bounds {
-	b.MessageBytes = min(cmp.Or(b.MessageBytes, statsMessage), statsMessage)
+// Identity provides the host's certificate and trust bundle. Both may change at any time,
+// so every handshake reads them.
+type Identity interface {
+	x509svid.Source
+	x509bundle.Source
+}
+
+// Revocations is the deny list for client certificates.
+type Revocations interface {
+	// Revoked is called for every request and must not block.
+	Revoked(spiffeID string, leaf *x509.Certificate) bool
+	// OnChange registers a function to call after the list changes. It calls Revoked.
+	OnChange(func())
+}
+
+// Environment returns the environment that workers and checkers must belong to, or "" if
+// none is specified.
+type Environment func(ctx context.Context) (string, error)
+
+// Caps limits concurrent connections and calls. 0 means unlimited.
+type Caps struct {
+	Connections        int // in total, including handshakes in progress
+	ConnectionsPerPeer int // for one identity at one address
+	StreamsPerPeer     int // calls in flight for one identity at one address
+}
+
+// Bounds limits the messages, streams and pings of one connection.
+type Bounds struct {
+	MessageBytes   int           // size of one received message; 0 = 4 MiB, the maximum. A rule may allow less
+	Streams        uint32        // concurrent calls; further calls wait in the client; 0 = 250
+	StreamDuration time.Duration // lifetime of a worker's or checker's stream; 0 = unlimited
+
+	KeepaliveTime    time.Duration // idle time before the host sends a ping; 0 = 20 s
+	KeepaliveTimeout time.Duration // time to wait for the response; 0 = 10 s
+	KeepaliveMinTime time.Duration // minimum interval between a client's pings; 0 = 10 s
+}
+
+func (o *guardOptions) setDefaults() {
+	o.Reauthorise = cmp.Or(o.Reauthorise, 30*time.Minute)
+	o.SendTimeout = cmp.Or(o.SendTimeout, 10*time.Second)
+	b := &o.Bounds
+	b.MessageBytes = min(cmp.Or(b.MessageBytes, LargestMessage), LargestMessage)
 	b.Streams = cmp.Or(b.Streams, 250)
 	b.KeepaliveTime = cmp.Or(b.KeepaliveTime, 20*time.Second)
 	b.KeepaliveTimeout = cmp.Or(b.KeepaliveTimeout, 10*time.Second)
 	b.KeepaliveMinTime = cmp.Or(b.KeepaliveMinTime, 10*time.Second)
-	return b
-}
-
-// lasts is how long a stream may last; 0 = as long as it likes.
-func (g *guard) lasts(method string) time.Duration {
-	for _, service := range []string{controlplanev1.WorkerControlPlane_ServiceDesc.ServiceName, controlplanev1.CheckerControlPlane_ServiceDesc.ServiceName} {
-		if strings.HasPrefix(method, "/"+service+"/") {
-			return g.longest
-		}
-	}
-	return 0
-}
-
-// errLongEnough ends a stream that lasted as long as one may.
-var errLongEnough = errors.New("maximum stream age reached")
-
-func longEnough(lasts time.Duration) error {
-	return &refusal.Error{Kind: refusal.Unavailable, Cause: errLongEnough,
-		Text: fmt.Sprintf("this stream reached the maximum age of %s: open a new one on any host", lasts)}
 }

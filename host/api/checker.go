@@ -74,7 +74,7 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 		}
 		r.Probes = append(r.Probes, p.Name)
 	}
-	if err := who(ctx).is(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return nil, err
 	}
 	if req.SupportedProtocolVersion != checkerProtocol {
@@ -96,7 +96,7 @@ func (s *CheckerControlPlane) StreamCheckTasks(req *controlplanev1.StreamCheckTa
 	if err := checkLevels(req.Levels); err != nil {
 		return err
 	}
-	if err := who(stream.Context()).is(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := FromContext(stream.Context()).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return err
 	}
 	claim := check.Claim{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Most: int(min(req.MaxInFlight, limits.CheckWindow))}
@@ -186,7 +186,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 			return nil, err
 		}
 	}
-	if err := who(ctx).is(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return nil, err
 	}
 	reports := make([]check.Report, len(req.Observations))

@@ -112,7 +112,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		if caller := c.GetCallerService(); caller == "" || caller == by.Service {
 			continue
 		}
-		if err := who(ctx).is(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
+		if err := FromContext(ctx).CheckName(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
 			return nil, err
 		}
 	}
@@ -128,7 +128,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 
 // reporter is the caller as one that watches and reports.
 func reporter(ctx context.Context) service.Reporter {
-	return service.Reporter{Actor: actor(ctx), Service: who(ctx).service()}
+	return service.Reporter{Actor: actor(ctx), Service: FromContext(ctx).Service()}
 }
 
 // GetAttestation returns a signed report of a service's audit chain, or of the

@@ -40,12 +40,12 @@ func (s *declarativeServer) Export(ctx context.Context, req *donav1.ExportReques
 }
 
 func (s *declarativeServer) permissions(ctx context.Context) apply.Caller {
-	c := who(ctx)
+	c := FromContext(ctx)
 	permissions := apply.Caller{
-		Actor: c.actor, Admin: c.may(admins),
-		CheckService: func(name string) error { return c.authorize(&donav1.GetStatusRequest{Service: name}) },
+		Actor: c.Actor, Admin: c.HasRole(Admin),
+		CheckService: func(name string) error { return c.Authorize(&donav1.GetStatusRequest{Service: name}) },
 	}
-	if c.may(Policy[donav1.Declarative_Apply_FullMethodName].Roles) {
+	if c.HasRole(Policy[donav1.Declarative_Apply_FullMethodName].Roles...) {
 		permissions.Authorize = func(req proto.Message) error { return s.authorizeStep(ctx, req) }
 	}
 	return permissions
@@ -74,11 +74,11 @@ func (s *declarativeServer) authorizeStep(ctx context.Context, req proto.Message
 		}
 	}
 	rule := Policy[method]
-	if !who(ctx).may(rule.Roles) {
+	if !FromContext(ctx).HasRole(rule.Roles...) {
 		return refusal.New(refusal.Denied, "changing or deleting this setting requires the admin role")
 	}
 	if flag, _ := req.(*donav1.SetFlagRequest); !flag.GetDelete() && proto.Size(req) > rule.MaxBytes {
 		return refusal.New(refusal.Exhausted, "has %d bytes; the limit is %d", proto.Size(req), rule.MaxBytes)
 	}
-	return who(ctx).authorize(req)
+	return FromContext(ctx).Authorize(req)
 }

@@ -8,7 +8,7 @@ import (
 
 // DeleteService deletes a service and keeps its audit log.
 func (s *ControlPlane) DeleteService(ctx context.Context, req *donav1.DeleteServiceRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.Delivery.DeleteService(ctx, actor(ctx), req, who(ctx).may(admins))
+	return &donav1.Empty{}, s.Delivery.DeleteService(ctx, actor(ctx), req, FromContext(ctx).HasRole(Admin))
 }
 
 // DeleteRelease deletes a release that no active deployment uses.

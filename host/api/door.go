@@ -1,81 +1,54 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
-	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/dodona-project/dodona/host/internal/access"
 )
 
-// Identity is who the host is and whose word it takes. What it returns may change at
-// any time: each handshake asks.
-type Identity interface {
-	x509svid.Source
-	x509bundle.Source
+// closeDelay lets a peer receive the reason before its connection is closed.
+const closeDelay = time.Second
+
+// connGate is the gRPC server's transport credentials. It authenticates and counts
+// connections, and closes those whose certificate is no longer valid.
+type connGate struct {
+	credentials.TransportCredentials // TLS or plaintext
+
+	opts     guardOptions
+	metrics  *metrics
+	warnings rate.Sometimes
+
+	mu        sync.Mutex
+	total     int
+	peers     map[peerKey]*peerCounts
+	certified map[*peerConn]struct{} // open connections with a certificate
 }
 
-// Caps bound what is open at once. 0 is no bound.
-type Caps struct {
-	Connections        int // of everyone, those in their handshake included
-	ConnectionsPerPeer int // of one identity at one address
-	StreamsPerPeer     int // calls under way of one identity from one address
-}
+// peerKey identifies a peer for the per-peer limits.
+type peerKey struct{ actor, address string }
 
-const (
-	reauthorise = 30 * time.Minute // how long a connection lives on one look at its certificate
-	parting     = time.Second      // from telling a peer that it may not go on to hanging up
-)
+type peerCounts struct{ connections, calls int }
 
-// door takes connections in: it has who comes prove an identity, counts, and sees to
-// it that nobody stays longer than the certificate lasts. It is the server's
-// credentials.TransportCredentials.
-type door struct {
-	credentials.TransportCredentials // TLS, or none at all
-	identity                         Identity
-	domain                           spiffeid.TrustDomain
-	caps                             Caps
-	metrics                          *metrics
-	recheck, parting                 time.Duration
-	roles                            *access.Mapping
-	revocations                      Revocations
-	log                              hclog.Logger
-	warnings                         rate.Sometimes
-
-	mu       sync.Mutex
-	all      int
-	peers    map[seat]*seats
-	visitors map[*visitor]struct{} // open connections with a certificate
-}
-
-// seat is what connections and calls are counted by.
-type seat struct{ actor, address string }
-
-type seats struct{ connections, streams int }
-
-func newDoor(o Options, m *metrics) *door {
-	d := &door{TransportCredentials: insecure.NewCredentials(), identity: o.Identity, domain: o.TrustDomain, caps: o.Caps, metrics: m,
-		recheck: cmp.Or(o.Reauthorise, reauthorise), parting: parting, peers: map[seat]*seats{}, visitors: map[*visitor]struct{}{},
-		roles: o.Roles, revocations: o.Revocations, log: o.Logger, warnings: rate.Sometimes{Interval: 10 * time.Second}}
+func newConnGate(o guardOptions, m *metrics) *connGate {
+	g := &connGate{TransportCredentials: insecure.NewCredentials(), opts: o, metrics: m, warnings: rate.Sometimes{Interval: 10 * time.Second},
+		peers: map[peerKey]*peerCounts{}, certified: map[*peerConn]struct{}{}}
 	if o.Revocations != nil {
-		o.Revocations.OnChange(d.closeRevoked)
+		o.Revocations.OnChange(g.closeRevoked)
 	}
 	if o.Identity != nil {
-		d.TransportCredentials = credentials.NewTLS(serverTLS(o.Identity, d.accept))
+		g.TransportCredentials = credentials.NewTLS(serverTLS(o.Identity, g.accept))
 	}
-	return d
+	return g
 }
 
 var (
@@ -83,131 +56,131 @@ var (
 	errPeerFull = errors.New("the connection limit for this identity and address is reached; see grpc.max_connections_per_peer")
 )
 
-// ServerHandshake lets a connection in, or not.
-func (d *door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if !d.enter() {
-		d.warnings.Do(func() { d.log.Warn("rejected a connection", "error", errFull) })
-		return nil, nil, d.refuse("full", errFull)
+// ServerHandshake applies the total limit before the handshake, and the per-peer limit after it.
+func (g *connGate) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	if !g.acquireConn() {
+		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a connection", "error", errFull) })
+		return nil, nil, g.reject("full", errFull)
 	}
-	conn, info, err := d.TransportCredentials.ServerHandshake(raw)
+	conn, info, err := g.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
-		d.leave()
-		return nil, nil, d.refuse("handshake", err)
+		g.releaseConn()
+		return nil, nil, g.reject("handshake", err)
 	}
-	v := &visitor{AuthInfo: info, door: d, seat: seat{DevActor, host(raw.RemoteAddr())}}
+	p := &peerConn{AuthInfo: info, gate: g, key: peerKey{DevActor, hostOf(raw.RemoteAddr())}}
 	if tlsInfo, secure := info.(credentials.TLSInfo); secure {
-		if err := v.know(tlsInfo.State.PeerCertificates); err != nil { // verified by the handshake
-			d.leave()
-			return nil, nil, d.refuse("handshake", err)
+		if err := p.setIdentity(tlsInfo.State.PeerCertificates); err != nil { // verified by the handshake
+			g.releaseConn()
+			return nil, nil, g.reject("handshake", err)
 		}
 	}
-	if !d.sit(v.seat) {
-		d.leave()
-		d.warnings.Do(func() {
-			d.log.Warn("rejected a connection", "identity", v.seat.actor, "address", v.seat.address, "error", errPeerFull)
+	if !g.acquirePeerConn(p.key) {
+		g.releaseConn()
+		g.warnings.Do(func() {
+			g.opts.Logger.Warn("rejected a connection", "identity", p.key.actor, "address", p.key.address, "error", errPeerFull)
 		})
-		return nil, nil, d.refuse("peer_full", errPeerFull)
+		return nil, nil, g.reject("peer_full", errPeerFull)
 	}
-	v.conn = &visited{Conn: conn, visitor: v}
-	v.begin()
-	return v.conn, v, nil
+	p.conn = &countedConn{Conn: conn, peer: p}
+	p.watchCertificate()
+	return p.conn, p, nil
 }
 
-// Clone is demanded by grpc, which clones no server's credentials.
-func (d *door) Clone() credentials.TransportCredentials { return d }
+// Clone is required by the interface; gRPC does not clone server credentials.
+func (g *connGate) Clone() credentials.TransportCredentials { return g }
 
-func (d *door) refuse(reason string, err error) error {
-	d.metrics.refused.WithLabelValues(reason).Inc()
+func (g *connGate) reject(reason string, err error) error {
+	g.metrics.rejected.WithLabelValues(reason).Inc()
 	return err
 }
 
-func (d *door) enter() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.caps.Connections > 0 && d.all >= d.caps.Connections {
+func (g *connGate) acquireConn() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.opts.Caps.Connections > 0 && g.total >= g.opts.Caps.Connections {
 		return false
 	}
-	d.all++
-	d.metrics.connections.Inc()
+	g.total++
+	g.metrics.connections.Inc()
 	return true
 }
 
-func (d *door) leave() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.all--
-	d.metrics.connections.Dec()
+func (g *connGate) releaseConn() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.total--
+	g.metrics.connections.Dec()
 }
 
-func (d *door) sit(at seat) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	s := d.peers[at]
-	if s == nil {
-		s = &seats{}
-		d.peers[at] = s
-	}
-	if d.caps.ConnectionsPerPeer > 0 && s.connections >= d.caps.ConnectionsPerPeer {
+func (g *connGate) acquirePeerConn(key peerKey) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.counts(key)
+	if g.opts.Caps.ConnectionsPerPeer > 0 && s.connections >= g.opts.Caps.ConnectionsPerPeer {
 		return false
 	}
 	s.connections++
 	return true
 }
 
-// start counts a call of the peer; false is one too many.
-func (d *door) start(at seat) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	s := d.peers[at]
-	if s == nil { // its connections are gone, and the call is about to hear of it
-		s = &seats{}
-		d.peers[at] = s
-	}
-	if d.caps.StreamsPerPeer > 0 && s.streams >= d.caps.StreamsPerPeer {
+// acquireCall counts a call, or returns false if the peer is at its limit.
+func (g *connGate) acquireCall(key peerKey) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.counts(key)
+	if g.opts.Caps.StreamsPerPeer > 0 && s.calls >= g.opts.Caps.StreamsPerPeer {
 		return false
 	}
-	s.streams++
+	s.calls++
 	return true
 }
 
-// release takes back what sit and start counted.
-func (d *door) release(at seat, connections, streams int) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	s := d.peers[at]
+// counts creates a peer's entry if required. An HTTP caller has calls but no counted
+// connection, and so does a peer whose connection has just closed. The caller holds mu.
+func (g *connGate) counts(key peerKey) *peerCounts {
+	if g.peers[key] == nil {
+		g.peers[key] = &peerCounts{}
+	}
+	return g.peers[key]
+}
+
+// release undoes acquirePeerConn and acquireCall.
+func (g *connGate) release(key peerKey, connections, calls int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.peers[key]
 	s.connections -= connections
-	s.streams -= streams
-	if *s == (seats{}) {
-		delete(d.peers, at)
+	s.calls -= calls
+	if *s == (peerCounts{}) {
+		delete(g.peers, key)
 	}
 }
 
-func host(a net.Addr) string {
+func hostOf(a net.Addr) string {
 	if h, _, err := net.SplitHostPort(a.String()); err == nil {
 		return h
 	}
 	return a.String()
 }
 
-// visitor is who is at the other end of one connection. It is what the calls on it
-// know of their transport.
-type visitor struct {
+// peerConn is the authenticated peer of one connection. Calls get it as their AuthInfo.
+type peerConn struct {
 	credentials.AuthInfo
-	door   *door
-	seat   seat
-	caller *caller // of TLS; without it, guard decides
+	gate   *connGate
+	key    peerKey
+	caller *Caller // nil without TLS, where the guard uses the anonymous caller
 	certs  []*x509.Certificate
-	conn   *visited
+	conn   *countedConn
 
-	gone  context.Context // ends when the peer may not go on; its cause is the status to answer with
-	end   context.CancelCauseFunc
-	timer *time.Timer // of the next look; nil = there is nothing to look at
-	mu    sync.Mutex  // held for a look, so that none begins after the connection is closed
-	left  bool
+	invalidated context.Context // cancelled with the status to return when the peer may no longer call
+	invalidate  context.CancelCauseFunc
+	timer       *time.Timer // runs the next recheck, or closes the connection; nil without a certificate
+	mu          sync.Mutex  // held during a recheck, so that none starts after the connection is closed
+	closed      bool
 }
 
-// know takes the identity from a certificate that the handshake has verified.
-func (v *visitor) know(certs []*x509.Certificate) error {
+// setIdentity reads the identity from a certificate that the handshake has verified.
+func (p *peerConn) setIdentity(certs []*x509.Certificate) error {
 	if len(certs) == 0 {
 		return errors.New("the peer sent no certificate")
 	}
@@ -215,96 +188,112 @@ func (v *visitor) know(certs []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	c, err := resolve(peer, v.door.domain, v.door.roles)
+	c, err := Resolve(peer, p.gate.opts.TrustDomain, p.gate.opts.Roles)
 	if err != nil {
 		return err
 	}
-	c.leaf = certs[0]
-	v.certs, v.caller, v.seat.actor = certs, c, peer.String()
+	c.Leaf = certs[0]
+	p.certs, p.caller, p.key.actor = certs, c, peer.String()
 	return nil
 }
 
-func (v *visitor) begin() {
-	v.gone, v.end = context.WithCancelCause(context.Background())
-	if v.certs == nil {
+func (p *peerConn) watchCertificate() {
+	p.invalidated, p.invalidate = context.WithCancelCause(context.Background())
+	if p.certs == nil {
 		return
 	}
-	v.mu.Lock()
-	v.timer = time.AfterFunc(v.until(time.Now()), v.look)
-	v.mu.Unlock()
-	v.door.mu.Lock()
-	v.door.visitors[v] = struct{}{}
-	v.door.mu.Unlock()
-	v.closeIfRevoked() // after the handshake, so that the peer's first call learns the reason
+	p.mu.Lock()
+	p.timer = time.AfterFunc(p.nextCheck(time.Now()), p.recheck)
+	p.mu.Unlock()
+	p.gate.mu.Lock()
+	p.gate.certified[p] = struct{}{}
+	p.gate.mu.Unlock()
+	p.closeIfRevoked() // after the handshake, so that the peer's first call learns the reason
 }
 
-// until is how long a look at the certificate is good for.
-func (v *visitor) until(now time.Time) time.Duration {
-	return min(v.door.recheck, v.certs[0].NotAfter.Sub(now))
+// nextCheck returns the time until the certificate must be verified again.
+func (p *peerConn) nextCheck(now time.Time) time.Duration {
+	return min(p.gate.opts.Reauthorise, p.certs[0].NotAfter.Sub(now))
 }
 
-// look asks again whether the peer may go on, and else tells its calls, and hangs up a
-// moment later: a new connection shows a new certificate.
-func (v *visitor) look() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.left || v.gone.Err() != nil {
+// recheck verifies the certificate again. If that fails, it cancels the peer's streams and
+// then closes the connection, so that the peer reconnects with a new certificate.
+func (p *peerConn) recheck() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed || p.invalidated.Err() != nil {
 		return
 	}
 	now := time.Now()
-	if _, why := v.door.verify(v.certs, now); why != nil {
-		v.end(why)
-		v.timer.Stop()
-		v.timer = time.AfterFunc(v.door.parting, func() { _ = v.conn.Close() })
+	if _, err := p.gate.verify(p.certs, now); err != nil {
+		p.invalidate(err)
+		p.timer.Stop()
+		p.timer = time.AfterFunc(closeDelay, func() { _ = p.conn.Close() })
 		return
 	}
-	v.timer.Reset(max(v.until(now), time.Millisecond))
+	p.timer.Reset(max(p.nextCheck(now), time.Millisecond))
 }
 
-// still is nil while the peer may make calls.
-func (v *visitor) still(now time.Time) error {
-	if v.certs != nil && !now.Before(v.certs[0].NotAfter) { // a clock that was set forward tells no timer
-		return errExpired
+// checkValid returns nil while the peer may make calls.
+func (p *peerConn) checkValid(now time.Time) error {
+	if p.certs != nil && !now.Before(p.certs[0].NotAfter) { // timers do not fire when the clock is set forward
+		return ErrExpired
 	}
-	if v.certs != nil && v.door.revoked(v.seat.actor, v.certs[0]) {
-		return errRevoked
+	if p.certs != nil && p.gate.revoked(p.key.actor, p.certs[0]) {
+		return ErrRevoked
 	}
-	return context.Cause(v.gone)
+	return context.Cause(p.invalidated)
 }
 
-// visited is a connection that is counted until it is closed.
-type visited struct {
+// countedConn counts against the connection limits until it is closed.
+type countedConn struct {
 	net.Conn
-	visitor *visitor
-	once    sync.Once
+	peer *peerConn
+	once sync.Once
 }
 
-func (c *visited) Close() error {
-	c.once.Do(c.visitor.leave)
+func (c *countedConn) Close() error {
+	c.once.Do(c.peer.release)
 	return c.Conn.Close()
 }
 
-// Write counts the connection no more once it failed: what fails so early that grpc
-// has made nothing of it yet is never closed by it.
-func (c *visited) Write(b []byte) (int, error) {
+// Write stops counting the connection after an error, because gRPC does not close a
+// connection that fails before its transport is set up.
+func (c *countedConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if err != nil {
-		c.once.Do(c.visitor.leave)
+		c.once.Do(c.peer.release)
 	}
 	return n, err
 }
 
-func (v *visitor) leave() {
-	v.mu.Lock()
-	v.left = true
-	if v.timer != nil {
-		v.timer.Stop()
+func (p *peerConn) release() {
+	p.mu.Lock()
+	p.closed = true
+	if p.timer != nil {
+		p.timer.Stop()
 	}
-	v.mu.Unlock()
-	v.end(context.Canceled)
-	v.door.mu.Lock()
-	delete(v.door.visitors, v)
-	v.door.mu.Unlock()
-	v.door.release(v.seat, 1, 0)
-	v.door.leave()
+	p.mu.Unlock()
+	p.invalidate(context.Canceled)
+	p.gate.mu.Lock()
+	delete(p.gate.certified, p)
+	p.gate.mu.Unlock()
+	p.gate.release(p.key, 1, 0)
+	p.gate.releaseConn()
+}
+
+// closeRevoked closes the gRPC streams and connections of revoked certificates.
+func (g *connGate) closeRevoked() {
+	g.mu.Lock()
+	open := slices.Collect(maps.Keys(g.certified))
+	g.mu.Unlock()
+	for _, p := range open {
+		p.closeIfRevoked()
+	}
+}
+
+func (p *peerConn) closeIfRevoked() {
+	if p.gate.revoked(p.key.actor, p.certs[0]) {
+		p.recheck()
+	}
 }

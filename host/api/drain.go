@@ -22,7 +22,7 @@ func (s *ControlPlane) GetDrainStatus(ctx context.Context, req *donav1.GetDrainS
 	if err := refusal.Check("endpoint_id", limits.ID(req.EndpointId)); err != nil {
 		return nil, err
 	}
-	if err := who(ctx).is(identity.Service, "service", req.Service); err != nil {
+	if err := FromContext(ctx).CheckName(identity.Service, "service", req.Service); err != nil {
 		return nil, err
 	}
 	var since uint64

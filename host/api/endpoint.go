@@ -36,11 +36,11 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 	if err := checkEndpoint(first); err != nil {
 		return err
 	}
-	if err := who(stream.Context()).is(identity.Service, "service", first.Service); err != nil {
+	if err := FromContext(stream.Context()).CheckName(identity.Service, "service", first.Service); err != nil {
 		return err
 	}
 	lease, err := s.Sessions.Register(stream.Context(), session.Registration{
-		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: who(stream.Context()).spiffeID(),
+		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: FromContext(stream.Context()).SPIFFEID(),
 	})
 	if err != nil {
 		return err
@@ -94,11 +94,11 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 		return nil, session.ByHost, lease.Err()
 	case end.reason == session.Refused:
 		return nil, end.reason, end.err
-	case errors.Is(context.Cause(stream.Context()), errRevoked):
-		return nil, session.Refused, errRevoked // deliberate, so exempt from mass-failure protection
+	case errors.Is(context.Cause(stream.Context()), ErrRevoked):
+		return nil, session.Refused, ErrRevoked // deliberate, so exempt from mass-failure protection
 	case lease.Err() != nil:
 		return nil, session.Broken, lease.Err() // replaced or expired: nothing of it is left to end
-	case errors.Is(context.Cause(stream.Context()), errExpired):
+	case errors.Is(context.Cause(stream.Context()), ErrExpired):
 		return nil, session.ByHost, stream.Context().Err() // it will return with a new certificate
 	}
 	return nil, session.Broken, cmp.Or(end.err, stream.Context().Err())
@@ -127,14 +127,6 @@ func readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *do
 			return session.Refused, rejected
 		}
 	}
-}
-
-// spiffeID is empty for a caller without a client certificate.
-func (c caller) spiffeID() string {
-	if c.leaf == nil {
-		return ""
-	}
-	return c.actor
 }
 
 func load(b *donav1.EndpointHeartbeat) session.Report {

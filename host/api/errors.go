@@ -11,14 +11,15 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// maxAnswer bounds an error's text: valid UTF-8 of at most 1 KiB.
-const maxAnswer = 1 << 10
+// maxMessageBytes limits the length of an error message.
+const maxMessageBytes = 1 << 10
 
 var codeOf = map[refusal.Kind]codes.Code{
 	refusal.Invalid:       codes.InvalidArgument,
@@ -31,23 +32,22 @@ var codeOf = map[refusal.Kind]codes.Code{
 	refusal.Unavailable:   codes.Unavailable,
 }
 
-// answer is the one place where an error of the host becomes a transport
-// status. A refusal keeps its text; the store's and the context's errors get
-// one; anything else is a fault of ours, logged in full and answered without
-// its details.
-func answer(log hclog.Logger, method string, err error) error {
+// FromError converts the error of a call to a status error. A [refusal.Error] keeps its
+// text, and store and context errors get a client-facing message. Any other error is
+// logged in full and returned as INTERNAL without its details.
+func FromError(log hclog.Logger, method string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var refused *refusal.Error
-	if errors.As(err, &refused) {
-		if refused.Cause != nil {
-			log.Warn("call rejected", "method", method, "error", refused.Text, "cause", refused.Cause)
+	var rejected *refusal.Error
+	if errors.As(err, &rejected) {
+		if rejected.Cause != nil {
+			log.Warn("call rejected", "method", method, "error", rejected.Text, "cause", rejected.Cause)
 		}
-		return refusedStatus(refused).Err()
+		return fromRefusal(rejected).Err()
 	}
 	if _, ok := status.FromError(err); ok {
-		return err // already a status: ours, or the stream's own
+		return err // already a status, from the host or from the stream
 	}
 	switch {
 	case errors.Is(err, context.Canceled):
@@ -56,9 +56,9 @@ func answer(log hclog.Logger, method string, err error) error {
 		return status.Error(codes.ResourceExhausted, "the request exceeds the store's transaction size limit")
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed):
 		log.Error("the store is rejecting writes", "method", method, "error", err)
-		return status.Error(codes.Unavailable, clip(err.Error()))
+		return status.Error(codes.Unavailable, Truncate(err.Error()))
 	case errors.Is(err, store.ErrUnknown):
-		// The rest of the text names servers, which are nobody's business.
+		// The rest of the text contains server addresses, which clients must not see.
 		log.Error("a write was not confirmed", "method", method, "error", err)
 		return status.Error(codes.Unavailable, "outcome unknown: the write was sent but not confirmed; retry the same request")
 	case errors.Is(err, store.ErrUnavailable), errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused):
@@ -75,34 +75,74 @@ func answer(log hclog.Logger, method string, err error) error {
 	return status.Error(codes.Internal, "internal error; see the host log")
 }
 
-func refusedStatus(e *refusal.Error) *status.Status {
-	s := status.New(codeOf[e.Kind], clip(e.Error()))
+func fromRefusal(e *refusal.Error) *status.Status {
+	s := status.New(codeOf[e.Kind], Truncate(e.Error()))
 	if e.Field != "" {
-		if with, err := s.WithDetails(&errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{
-			{Field: e.Field, Description: clip(e.Text)},
-		}}); err == nil {
-			s = with
-		}
+		s = withDetails(s, &errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{
+			{Field: e.Field, Description: Truncate(e.Text)},
+		}})
 	}
 	if e.Reason != "" {
-		if with, err := s.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: "dona"}); err == nil {
-			s = with
-		}
+		s = withReason(s, e.Reason)
 	}
 	if e.Kind == refusal.Exhausted {
-		if with, err := s.WithDetails(&errdetails.RetryInfo{RetryDelay: durationpb.New(time.Second)}); err == nil {
-			s = with
-		}
+		s = withRetryDelay(s, time.Second)
 	}
 	return s
 }
 
-func clip(s string) string {
+// ToRefusal converts a status error back to a [refusal.Error]. It returns err unchanged
+// if no kind corresponds to its code.
+func ToRefusal(err error) error {
+	s := status.Convert(err)
+	for kind, code := range codeOf {
+		if code == s.Code() {
+			return &refusal.Error{Kind: kind, Text: s.Message()}
+		}
+	}
+	return err
+}
+
+// Exhausted returns a RESOURCE_EXHAUSTED error with a retry delay and an optional reason.
+func Exhausted(message, reason string, retryDelay time.Duration) error {
+	s := status.New(codes.ResourceExhausted, message)
+	if reason != "" {
+		s = withReason(s, reason)
+	}
+	return withRetryDelay(s, retryDelay).Err()
+}
+
+// ParseError converts a protobuf decoding error, which may be nil, to a status error.
+func ParseError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return status.Error(codes.InvalidArgument, Truncate("cannot parse the message: "+err.Error()))
+}
+
+func withReason(s *status.Status, reason string) *status.Status {
+	return withDetails(s, &errdetails.ErrorInfo{Reason: reason, Domain: "dona"})
+}
+
+func withRetryDelay(s *status.Status, delay time.Duration) *status.Status {
+	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(delay)})
+}
+
+// withDetails omits a detail that cannot be encoded.
+func withDetails(s *status.Status, detail protoadapt.MessageV1) *status.Status {
+	if with, err := s.WithDetails(detail); err == nil {
+		return with
+	}
+	return s
+}
+
+// Truncate returns s as valid UTF-8 of at most 1 KiB.
+func Truncate(s string) string {
 	s = strings.ToValidUTF8(s, "\uFFFD")
-	if len(s) <= maxAnswer {
+	if len(s) <= maxMessageBytes {
 		return s
 	}
-	s = s[:maxAnswer]
+	s = s[:maxMessageBytes]
 	for len(s) > 0 {
 		if r, size := utf8.DecodeLastRuneInString(s); r != utf8.RuneError || size > 1 {
 			break

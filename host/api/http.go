@@ -25,22 +25,27 @@ import (
 )
 
 const (
-	jsonType      = "application/json"
-	envelopeBytes = 5 // precede a message in the gRPC and Connect streaming protocols
+	jsonType        = "application/json"
+	bearerChallenge = `Bearer realm="dona"`
+	envelopeBytes   = 5 // precede a message in the gRPC and Connect streaming protocols
 )
 
-// httpAPI serves the operator RPCs on an HTTP listener with the Connect, gRPC and
-// gRPC-Web protocols. It calls the same handlers as the gRPC server.
-type httpAPI struct {
-	guard    *guard
-	maxBytes int
-	traces   stats.Handler // may be nil
-	errors   *connect.ErrorWriter
-	methods  map[string]*httpMethod
+// Handler serves the operator RPCs at /<service>/<method>, with the Connect, gRPC and
+// gRPC-Web protocols. Register all services before the first request.
+type Handler struct {
+	guard   *Guard
+	traces  stats.Handler
+	errors  *connect.ErrorWriter
+	methods map[string]*methodHandler
 }
 
-type httpMethod struct {
-	*httpAPI
+// newHandler returns a handler without services. traces may be nil.
+func newHandler(guard *Guard, traces stats.Handler) *Handler {
+	return &Handler{guard: guard, traces: traces, errors: connect.NewErrorWriter(), methods: map[string]*methodHandler{}}
+}
+
+type methodHandler struct {
+	*Handler
 	name    string
 	service any
 	unary   grpc.MethodHandler
@@ -48,24 +53,24 @@ type httpMethod struct {
 	connect *connect.Handler
 }
 
-// httpCall carries a request's state through the Connect handler.
-type httpCall struct {
-	client  client
+// callState carries a request's state through the Connect handler.
+type callState struct {
+	client  Client
 	header  http.Header
 	control *http.ResponseController
 }
 
-type httpCallKey struct{}
+type callStateKey struct{}
 
-// register adds the methods of a service that an admin may call.
-func (a *httpAPI) register(desc *grpc.ServiceDesc, service any) {
+// RegisterService adds the methods of a service that an admin may call.
+func (h *Handler) RegisterService(desc *grpc.ServiceDesc, service any) {
 	add := func(name string, unary grpc.MethodHandler, stream grpc.StreamHandler) {
-		m := &httpMethod{httpAPI: a, name: "/" + desc.ServiceName + "/" + name, service: service, unary: unary, stream: stream}
-		if !(caller{roles: admins}).may(Policy[m.name].Roles) {
+		m := &methodHandler{Handler: h, name: "/" + desc.ServiceName + "/" + name, service: service, unary: unary, stream: stream}
+		if admin := (Caller{Roles: adminRole}); !admin.HasRole(h.guard.Rule(m.name).Roles...) {
 			return
 		}
 		options := connect.WithHandlerOptions(
-			connect.WithCodec(httpCodec("proto")), connect.WithCodec(httpCodec("json")), connect.WithCodec(httpCodec("json; charset=utf-8")),
+			connect.WithCodec(codec("proto")), connect.WithCodec(codec("json")), connect.WithCodec(codec("json; charset=utf-8")),
 			connect.WithCompression("gzip", nil, nil), // disabled, so that the body size limits the message size
 		)
 		if stream != nil {
@@ -73,7 +78,7 @@ func (a *httpAPI) register(desc *grpc.ServiceDesc, service any) {
 		} else {
 			m.connect = connect.NewUnaryHandlerSimple(m.name, m.serveUnary, options)
 		}
-		a.methods[m.name] = m
+		h.methods[m.name] = m
 	}
 	for _, m := range desc.Methods {
 		add(m.MethodName, m.Handler, nil)
@@ -86,31 +91,31 @@ func (a *httpAPI) register(desc *grpc.ServiceDesc, service any) {
 }
 
 // ServeHTTP authenticates a request before it reads the body.
-func (a *httpAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	m := a.methods[r.URL.Path]
+	m := h.methods[r.URL.Path]
 	if m == nil {
-		a.fail(w, r, http.StatusNotFound, status.Errorf(codes.Unimplemented, "%s is not served on the HTTP listener", limits.Quote(r.URL.Path)))
+		h.fail(w, r, http.StatusNotFound, status.Errorf(codes.Unimplemented, "%s is not served on the HTTP listener", limits.Quote(r.URL.Path)))
 		return
 	}
-	c, err := a.guard.authenticate(r)
+	c, err := h.guard.Authenticate(r)
 	if err != nil {
-		a.fail(w, r, 0, a.guard.reject(m.name, err))
+		h.fail(w, r, 0, h.guard.Reject(m.name, err))
 		return
 	}
 	body, code, err := m.readBody(w, r)
 	if err != nil {
-		a.fail(w, r, code, a.guard.reject(m.name, err))
+		h.fail(w, r, code, h.guard.Reject(m.name, err))
 		return
 	}
-	call := &httpCall{client: c, header: r.Header, control: http.NewResponseController(w)}
-	deadline := time.Now().Add(Policy[m.name].Deadline() + a.guard.sendTimeout)
+	call := &callState{client: c, header: r.Header, control: http.NewResponseController(w)}
+	deadline := time.Now().Add(m.guard.Rule(m.name).Deadline() + h.guard.SendTimeout())
 	if m.stream != nil {
-		call.client.gone, deadline = a.guard.watchCredential(r), time.Time{}
+		call.client.Invalidated, deadline = h.guard.WatchCredential(r), time.Time{}
 	}
 	_ = call.control.SetWriteDeadline(deadline) // replaces the server's, which is too short for watches
-	r = r.WithContext(context.WithValue(r.Context(), httpCallKey{}, call))
+	r = r.WithContext(context.WithValue(r.Context(), callStateKey{}, call))
 	if m.stream != nil && mediaType(r) == jsonType {
 		m.serveLines(w, r, body)
 		return
@@ -132,8 +137,8 @@ func enveloped(r *http.Request) bool {
 }
 
 // readBody returns the body, or an error with its HTTP status.
-func (m *httpMethod) readBody(w http.ResponseWriter, r *http.Request) (body []byte, code int, err error) {
-	maximum := min(Policy[m.name].MaxBytes, m.maxBytes)
+func (m *methodHandler) readBody(w http.ResponseWriter, r *http.Request) (body []byte, code int, err error) {
+	maximum := min(m.guard.Rule(m.name).MaxBytes, m.guard.MaxMessageBytes())
 	limit := int64(maximum)
 	switch media := mediaType(r); {
 	case r.Method != http.MethodPost:
@@ -158,8 +163,8 @@ func (m *httpMethod) readBody(w http.ResponseWriter, r *http.Request) (body []by
 	return body, 0, nil
 }
 
-func (m *httpMethod) serveUnary(ctx context.Context, req *httpRequest) (*httpReply, error) {
-	var reply httpReply
+func (m *methodHandler) serveUnary(ctx context.Context, req *rawRequest) (*response, error) {
+	var reply response
 	err := m.serve(ctx, req, func(ctx context.Context, decode func(any) error) (err error) {
 		reply.message, err = m.unary(m.service, ctx, decode, nil)
 		return err
@@ -171,27 +176,27 @@ func (m *httpMethod) serveUnary(ctx context.Context, req *httpRequest) (*httpRep
 }
 
 // serve traces a call and passes it through the guard.
-func (m *httpMethod) serve(ctx context.Context, req *httpRequest, run func(ctx context.Context, decode func(any) error) error) (err error) {
-	call := ctx.Value(httpCallKey{}).(*httpCall)
+func (m *methodHandler) serve(ctx context.Context, req *rawRequest, run func(ctx context.Context, decode func(any) error) error) (err error) {
+	call := ctx.Value(callStateKey{}).(*callState)
 	if m.traces != nil {
 		parent := metadata.MD{"traceparent": call.header.Values("Traceparent"), "tracestate": call.header.Values("Tracestate")}
 		ctx = m.traces.TagRPC(metadata.NewIncomingContext(ctx, parent), &stats.RPCTagInfo{FullMethodName: m.name})
 		begin := time.Now()
 		defer func() { m.traces.HandleRPC(ctx, &stats.End{BeginTime: begin, EndTime: time.Now(), Error: err}) }()
 	}
-	return m.guard.serve(ctx, call.client, m.name, m.stream != nil, nil, func(ctx context.Context, _ int) error {
+	return m.guard.Serve(ctx, call.client, m.name, m.stream != nil, nil, func(ctx context.Context, _ int) error {
 		return run(ctx, func(message any) error {
 			if err := req.decode(message); err != nil {
 				return err
 			}
-			return call.client.authorize(message)
+			return call.client.Authorize(message)
 		})
 	})
 }
 
 // fail writes a status in the request's protocol. A nonzero code overrides the HTTP
 // status that Connect would choose.
-func (a *httpAPI) fail(w http.ResponseWriter, r *http.Request, code int, err error) {
+func (h *Handler) fail(w http.ResponseWriter, r *http.Request, code int, err error) {
 	if status.Code(err) == codes.Unauthenticated {
 		w.Header().Set("WWW-Authenticate", bearerChallenge)
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
@@ -199,7 +204,7 @@ func (a *httpAPI) fail(w http.ResponseWriter, r *http.Request, code int, err err
 		}
 	}
 	if code == 0 || enveloped(r) {
-		_ = a.errors.Write(w, r, connectError(err))
+		_ = h.errors.Write(w, r, connectError(err))
 		return
 	}
 	w.Header().Set("Content-Type", jsonType)

@@ -8,68 +8,105 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/access"
-	"github.com/dodona-project/dodona/host/pool/rest"
-	"github.com/dodona-project/dodona/host/refusal"
 )
 
-const bearerChallenge = `Bearer realm="dona"`
+// Client is the result of authentication.
+type Client struct {
+	*Caller
+	Invalidated context.Context // cancelled with a status when the credential stops being valid; may be nil
+	address     string          // without the port
+}
+
+// ErrNoCredential rejects an HTTP request that has no usable credential.
+var ErrNoCredential = status.Error(codes.Unauthenticated, "an API token or a client certificate from the host's trust domain is required")
 
 // tokenLookups limits the store reads that one address can cause with unknown tokens.
 var tokenLookups = Rule{Rate: 50, Burst: 500}
 
-var errNoCredential = status.Error(codes.Unauthenticated, "an API token or a client certificate from the host's trust domain is required")
+var (
+	anonymousRoles  = []Role{Workload, Worker, Checker, Admin}
+	devCaller       = &Caller{Actor: DevActor, Roles: anonymousRoles}
+	plaintextCaller = &Caller{Actor: PlaintextActor, Roles: anonymousRoles}
+)
 
-func remoteAddress(r *http.Request) string {
-	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	return address
+// anonymous returns the caller without a credential, or nil if one is required.
+func (g *Guard) anonymous() *Caller {
+	switch {
+	case g.opts.Dev:
+		return devCaller
+	case g.opts.Plaintext:
+		return plaintextCaller
+	}
+	return nil
 }
 
-// authenticate identifies the sender of an HTTP request. An API token takes precedence
+// authenticateGRPC authenticates a gRPC call by its connection's certificate.
+func (g *Guard) authenticateGRPC(ctx context.Context) (Client, error) {
+	c := Client{Caller: g.anonymous()}
+	if p, ok := peer.FromContext(ctx); ok {
+		if conn, ok := p.AuthInfo.(*peerConn); ok {
+			if err := conn.checkValid(time.Now()); err != nil {
+				return c, err
+			}
+			c.address = conn.key.address
+			if conn.certs != nil {
+				c.Caller, c.Invalidated = conn.caller, conn.invalidated
+			}
+		}
+	}
+	if c.Caller == nil {
+		return c, status.Error(codes.Unauthenticated, "the caller has no identity")
+	}
+	return c, nil
+}
+
+// Authenticate identifies the sender of an HTTP request. An API token takes precedence
 // over a certificate. A host with mTLS accepts tokens only over TLS.
-func (g *guard) authenticate(r *http.Request) (c client, err error) {
-	c.address = remoteAddress(r)
+func (g *Guard) Authenticate(r *http.Request) (c Client, err error) {
+	c.address, _, _ = net.SplitHostPort(r.RemoteAddr)
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	text = strings.TrimSpace(text)
 	switch {
 	case r.TLS == nil && g.anonymous() == nil:
-		err = errNoCredential
+		err = ErrNoCredential
 	case strings.EqualFold(scheme, "Bearer") && access.IsToken(text):
-		c.caller, err = g.tokenCaller(r.Context(), text, c.address)
+		c.Caller, err = g.tokenCaller(r.Context(), text, c.address)
 	case g.anonymous() != nil:
-		c.caller = g.anonymous()
+		c.Caller = g.anonymous()
 	case len(r.TLS.PeerCertificates) == 0:
-		err = errNoCredential
+		err = ErrNoCredential
 	default:
-		c.caller, err = g.certificateCaller(r)
+		c.Caller, err = g.certificateCaller(r)
 	}
 	return c, err
 }
 
 // certificateCaller verifies the chain again, because a connection can outlive it.
-func (g *guard) certificateCaller(r *http.Request) (*caller, error) {
-	peer, err := g.door.verify(r.TLS.PeerCertificates, time.Now())
+func (g *Guard) certificateCaller(r *http.Request) (*Caller, error) {
+	peer, err := g.conns.verify(r.TLS.PeerCertificates, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	c, err := resolve(peer, g.door.domain, g.door.roles)
+	c, err := Resolve(peer, g.opts.TrustDomain, g.opts.Roles)
 	if err != nil {
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	}
-	c.leaf = r.TLS.PeerCertificates[0]
+	c.Leaf = r.TLS.PeerCertificates[0]
 	return c, nil
 }
 
-func (g *guard) tokenCaller(ctx context.Context, text, address string) (*caller, error) {
-	ctx, cancel := context.WithTimeout(ctx, unaryCap)
+func (g *Guard) tokenCaller(ctx context.Context, text, address string) (*Caller, error) {
+	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
 	defer cancel()
-	token, err := g.tokens.Verify(ctx, text, func() error {
+	token, err := g.opts.Tokens.Verify(ctx, text, func() error {
 		if wait := g.lookups.take("", address, tokenLookups); wait > 0 {
-			return tooOften(tokenLookups, wait)
+			return rateLimitError(tokenLookups, wait)
 		}
 		return nil
 	})
@@ -77,88 +114,45 @@ func (g *guard) tokenCaller(ctx context.Context, text, address string) (*caller,
 	case errors.Is(err, access.ErrInvalidToken):
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	case err != nil:
-		return nil, answer(g.log, "verify an API token", err)
+		return nil, FromError(g.opts.Logger, "verify an API token", err)
 	}
-	return &caller{actor: "apitoken:" + token.Name + "/" + token.Id, roles: []Role{Role(token.Role)}, scope: token.Services, token: true}, nil
+	return &Caller{Actor: "apitoken:" + token.Name + "/" + token.Id, Roles: []Role{Role(token.Role)}, Scope: token.Services, Token: true}, nil
 }
 
-// watchCredential returns a context that is cancelled when the request ends or its
+// WatchCredential returns a context that is cancelled when the request ends or its
 // credential stops being valid.
-func (g *guard) watchCredential(r *http.Request) context.Context {
-	gone, cancel := context.WithCancelCause(r.Context())
-	r = r.Clone(gone) // the handler modifies the original's headers
+func (g *Guard) WatchCredential(r *http.Request) context.Context {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	r = r.Clone(ctx) // the handler modifies the original's headers
 	go func() {
 		defer cancel(nil)
 		tick := time.NewTicker(access.Recheck)
 		defer tick.Stop()
 		for {
 			select {
-			case <-gone.Done():
+			case <-ctx.Done():
 				return
 			case <-tick.C:
-				if _, err := g.authenticate(r); err != nil {
+				if _, err := g.Authenticate(r); err != nil {
 					cancel(err)
 				}
 			}
 		}
 	}()
-	return gone
+	return ctx
 }
 
-// ProtectMetrics admits only admins and viewers, because metrics describe every
-// service. Load shedding does not apply.
-func (e *Edge) ProtectMetrics(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch c, err := e.guard.authenticate(r); {
-		case status.Code(err) == codes.Unauthenticated:
-			w.Header().Set("Connection", "close")
-			w.Header().Set("WWW-Authenticate", bearerChallenge)
-			http.Error(w, status.Convert(err).Message(), http.StatusUnauthorized)
-		case err != nil:
-			http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
-		case !c.may([]Role{Admin, Viewer}):
-			http.Error(w, "only admins and viewers may read metrics; use a viewer token", http.StatusForbidden)
-		default:
-			next.ServeHTTP(w, r)
-		}
-	})
-}
-
-// AdmitREST implements [rest.Options.Admit]. Extraction tokens are recognized only
-// here, which confines them to the /v1 routes.
-func (e *Edge) AdmitREST(r *http.Request, method, tokenActor string, call func(ctx context.Context, actor string) error) error {
-	g := e.guard
-	c, err := g.authenticate(r)
-	switch {
-	case err == nil && c.may(admins):
-	case tokenActor != "":
-		c.caller = &caller{actor: tokenActor, roles: admins}
-	case err != nil:
-		return restError(g.reject(method, err))
-	case !c.may(operators):
-		return restError(g.reject(method, errNoCredential))
+// renewingCaller undoes the role mapping. A caller may renew the ID in its certificate,
+// but must not obtain a certificate for the ID that it is mapped to.
+func renewingCaller(c *Caller) (*Caller, error) {
+	if !c.Mapped {
+		return c, nil
 	}
-	var failed error
-	err = g.serve(r.Context(), c, method, false, nil, func(ctx context.Context, _ int) error {
-		failed = call(ctx, c.actor)
-		return answer(hclog.NewNullLogger(), method, failed) // for the metrics; package rest logs it
-	})
-	if failed != nil {
-		return failed
+	id, err := identity.ParseID(c.Actor)
+	if err != nil {
+		return nil, status.Error(codes.PermissionDenied, "this identity comes from another PKI; renew it with its issuer")
 	}
-	return restError(err)
-}
-
-// restError converts an admission status to the errors that package rest renders.
-func restError(err error) error {
-	s := status.Convert(err)
-	if s.Code() == codes.Unauthenticated {
-		return rest.ErrUnauthenticated
-	}
-	for kind, code := range codeOf {
-		if code == s.Code() {
-			return &refusal.Error{Kind: kind, Text: s.Message()}
-		}
-	}
-	return err
+	own := NewCaller(id)
+	own.Leaf = c.Leaf
+	return own, nil
 }

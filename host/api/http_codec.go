@@ -5,28 +5,28 @@ import (
 	"encoding/json"
 	"strings"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const maxJSONDepth = 64
 
-// httpRequest is a message that is decoded only after its call is admitted.
-type httpRequest struct {
+// rawRequest is a message that is decoded only after its call is admitted.
+type rawRequest struct {
 	data []byte
 	json bool
 }
 
 // decode rejects unknown JSON fields: a misspelled threshold must not start a rollout
 // without it.
-func (r *httpRequest) decode(message any) error {
+func (r *rawRequest) decode(message any) error {
 	m := message.(proto.Message)
 	if !r.json {
-		return note{err: proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(r.data, m)}.judge(0)
+		return ParseError(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(r.data, m))
 	}
 	data := bytes.TrimPrefix(r.data, []byte("\uFEFF"))
 	switch {
@@ -46,11 +46,11 @@ func (r *httpRequest) decode(message any) error {
 	return refusal.New(refusal.Invalid, "invalid JSON for %s: %.128s", m.ProtoReflect().Descriptor().Name(), cause)
 }
 
-// httpReply is a proto.Message, or a frame of WatchConfig.
-type httpReply struct{ message any }
+// response is a proto.Message, or a frame of WatchConfig.
+type response struct{ message any }
 
 // MarshalJSON uses the field names of the .proto files, like dona --json.
-func (r *httpReply) MarshalJSON() ([]byte, error) {
+func (r *response) MarshalJSON() ([]byte, error) {
 	m, _ := r.message.(proto.Message)
 	if frame, ok := r.message.(snapshot.Encoded); ok {
 		m = &donav1.ConfigSnapshot{}
@@ -61,21 +61,21 @@ func (r *httpReply) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 }
 
-// httpCodec is the connect.Codec of that name, for httpRequest and httpReply.
-type httpCodec string
+// codec is the connect.Codec of that name, for rawRequest and response.
+type codec string
 
-func (c httpCodec) Name() string { return string(c) }
+func (c codec) Name() string { return string(c) }
 
-func (c httpCodec) Unmarshal(data []byte, v any) error {
-	*v.(*httpRequest) = httpRequest{data: bytes.Clone(data), json: c != "proto"}
+func (c codec) Unmarshal(data []byte, v any) error {
+	*v.(*rawRequest) = rawRequest{data: bytes.Clone(data), json: c != "proto"}
 	return nil
 }
 
-func (c httpCodec) Marshal(v any) ([]byte, error) {
+func (c codec) Marshal(v any) ([]byte, error) {
 	if c != "proto" {
 		return json.Marshal(v)
 	}
-	if reply, ok := v.(*httpReply); ok { // otherwise it is the status of a gRPC error
+	if reply, ok := v.(*response); ok { // otherwise it is the status of a gRPC error
 		v = reply.message
 	}
 	if frame, ok := v.(snapshot.Encoded); ok {

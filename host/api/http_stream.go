@@ -13,16 +13,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func (m *httpMethod) serveConnectStream(ctx context.Context, req *httpRequest, stream *connect.ServerStream[httpReply]) error {
+func (m *methodHandler) serveConnectStream(ctx context.Context, req *rawRequest, stream *connect.ServerStream[response]) error {
 	return connectError(m.serveStream(ctx, req, stream.Send))
 }
 
 // serveLines streams newline-delimited JSON, for clients such as curl that cannot
 // write or read Connect's binary envelopes.
-func (m *httpMethod) serveLines(w http.ResponseWriter, r *http.Request, body []byte) {
+func (m *methodHandler) serveLines(w http.ResponseWriter, r *http.Request, body []byte) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	lines, started := json.NewEncoder(w), false
-	err := m.serveStream(r.Context(), &httpRequest{data: body, json: true}, func(reply *httpReply) error {
+	err := m.serveStream(r.Context(), &rawRequest{data: body, json: true}, func(reply *response) error {
 		started = true
 		if err := lines.Encode(map[string]any{"result": reply}); err != nil {
 			return err
@@ -38,8 +38,8 @@ func (m *httpMethod) serveLines(w http.ResponseWriter, r *http.Request, body []b
 	}
 }
 
-func (m *httpMethod) serveStream(ctx context.Context, req *httpRequest, send func(*httpReply) error) error {
-	s := &httpStream{send: send, control: ctx.Value(httpCallKey{}).(*httpCall).control, timeout: m.guard.sendTimeout}
+func (m *methodHandler) serveStream(ctx context.Context, req *rawRequest, send func(*response) error) error {
+	s := &serverStream{send: send, control: ctx.Value(callStateKey{}).(*callState).control, timeout: m.guard.SendTimeout()}
 	defer s.close()
 	return m.serve(ctx, req, func(ctx context.Context, decode func(any) error) error {
 		s.ctx, s.decode = ctx, decode
@@ -47,12 +47,12 @@ func (m *httpMethod) serveStream(ctx context.Context, req *httpRequest, send fun
 	})
 }
 
-// httpStream adapts an HTTP response to the grpc.ServerStream of a server-streaming
+// serverStream adapts an HTTP response to the grpc.ServerStream of a server-streaming
 // handler. No operator RPC sends metadata.
-type httpStream struct {
+type serverStream struct {
 	ctx     context.Context
 	decode  func(any) error
-	send    func(*httpReply) error
+	send    func(*response) error
 	control *http.ResponseController
 	timeout time.Duration
 
@@ -60,13 +60,13 @@ type httpStream struct {
 	closed bool
 }
 
-func (s *httpStream) Context() context.Context     { return s.ctx }
-func (s *httpStream) RecvMsg(m any) error          { return s.decode(m) }
-func (s *httpStream) SetHeader(metadata.MD) error  { return nil }
-func (s *httpStream) SendHeader(metadata.MD) error { return nil }
-func (s *httpStream) SetTrailer(metadata.MD)       {}
+func (s *serverStream) Context() context.Context     { return s.ctx }
+func (s *serverStream) RecvMsg(m any) error          { return s.decode(m) }
+func (s *serverStream) SetHeader(metadata.MD) error  { return nil }
+func (s *serverStream) SendHeader(metadata.MD) error { return nil }
+func (s *serverStream) SetTrailer(metadata.MD)       {}
 
-func (s *httpStream) SendMsg(m any) error {
+func (s *serverStream) SendMsg(m any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -76,7 +76,7 @@ func (s *httpStream) SendMsg(m any) error {
 		return err
 	}
 	_ = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
-	if err := s.send(&httpReply{m}); err != nil {
+	if err := s.send(&response{m}); err != nil {
 		return status.Errorf(codes.Canceled, "cannot send to the client: %v", err)
 	}
 	_ = s.control.SetWriteDeadline(time.Time{})
@@ -85,7 +85,7 @@ func (s *httpStream) SendMsg(m any) error {
 
 // close waits for a send that a feed left running, because net/http forbids writes
 // after the handler returns.
-func (s *httpStream) close() {
+func (s *serverStream) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

@@ -29,7 +29,7 @@ func (s *HostAdmin) CreateToken(ctx context.Context, req *donav1.CreateTokenRequ
 		return nil, err
 	}
 	token, err := issuer.CreateToken(ctx, actor(ctx), identity.TokenRequest{
-		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses, ByAPIToken: who(ctx).token,
+		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses, ByAPIToken: FromContext(ctx).Token,
 	})
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) 
 	if req.BootstrapToken != "" {
 		return nil, refusal.Field("bootstrap_token", "is accepted only by the bootstrap listener; this listener authenticates the caller by its SVID")
 	}
-	caller := who(ctx).id
+	caller := FromContext(ctx).ID
 	if caller.Kind == "" {
 		return nil, refusal.New(refusal.Precondition, "the caller has no SVID to renew; enroll with a token at the bootstrap listener")
 	}
@@ -103,7 +103,7 @@ func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) 
 	if err != nil {
 		return nil, err
 	}
-	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem, Current: who(ctx).leaf})
+	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem, Current: FromContext(ctx).Leaf})
 	if err != nil {
 		return nil, err
 	}

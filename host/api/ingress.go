@@ -32,7 +32,7 @@ func (s *ControlPlane) SetIngress(ctx context.Context, req *donav1.SetIngressReq
 // WatchIngress streams the rules of the services that the caller may watch.
 func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream donav1.ControlPlane_WatchIngressServer) error {
 	ctx := stream.Context()
-	caller := cmp.Or(req.CallerService, who(ctx).service())
+	caller := cmp.Or(req.CallerService, FromContext(ctx).Service())
 	if caller != "" {
 		if err := refusal.Check("caller_service", limits.Service(caller)); err != nil {
 			return err
@@ -41,12 +41,12 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 	if err := refusal.Check("caller_region", limits.OptionalName(req.CallerRegion)); err != nil {
 		return err
 	}
-	if err := who(ctx).is(identity.Service, "caller_service", caller); err != nil {
+	if err := FromContext(ctx).CheckName(identity.Service, "caller_service", caller); err != nil {
 		return err
 	}
 	feed := s.ingress.join(s.Store, s.Plane)
 	defer func() {
-		if errors.Is(context.Cause(ctx), errStoreDown) {
+		if errors.Is(context.Cause(ctx), ErrStoreDown) {
 			time.AfterFunc(ingressKept, s.ingress.leave)
 		} else {
 			s.ingress.leave()

@@ -13,7 +13,7 @@ type metrics struct {
 	panics  prometheus.Counter
 
 	connections prometheus.Gauge
-	refused     *prometheus.CounterVec
+	rejected    *prometheus.CounterVec
 	shed        prometheus.Counter
 }
 
@@ -32,7 +32,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		connections: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "dona_grpc_connections", Help: "Open gRPC connections, including handshakes in progress. Always 0 in dev mode.",
 		}),
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dona_grpc_connections_refused_total", Help: "Rejected connections, by reason: handshake (no valid identity), full, peer_full.",
 		}, []string{"reason"}),
 		shed: prometheus.NewCounter(prometheus.CounterOpts{
@@ -40,12 +40,12 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		}),
 	}
 	for _, reason := range []string{"handshake", "full", "peer_full"} {
-		m.refused.WithLabelValues(reason)
+		m.rejected.WithLabelValues(reason)
 	}
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.calls, m.seconds, m.panics, m.connections, m.refused, m.shed} {
+	for _, c := range []prometheus.Collector{m.calls, m.seconds, m.panics, m.connections, m.rejected, m.shed} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}

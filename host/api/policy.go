@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// Role is what a caller may be to an RPC. A caller has the roles that its
-// identity gives it; the developer on loopback (local:dev) has all of them.
+// Role determines which RPCs a caller may call. A caller's credential gives it one role;
+// in dev and plaintext mode, a caller without a credential has several.
 type Role string
 
 const (
@@ -29,120 +30,132 @@ const (
 	Controller Role = "controller" // syncs endpoints from another registry: controller/<name>
 )
 
-// Rule is one row of the table: who may call an RPC, how much and how often.
+// Rule specifies the roles that may call an RPC, and the limits of their calls.
 type Rule struct {
 	Roles    []Role
-	Object   string  // what of the request has to be the caller's own, when it is no operator
-	MaxBytes int     // of one message received
-	Rate     float64 // calls a second and identity
+	Object   string  // request field that must match the identity of a non-operator; the handler checks it
+	MaxBytes int     // size limit of one received message
+	Rate     float64 // calls per second for each identity
 	Burst    int
-	Cap      time.Duration // of a unary call, whatever deadline its client set; 0 = unaryCap
-	DevOnly  bool          // served with --dev only
-	Class    Class         // what goes on when memory runs out
+	Cap      time.Duration // timeout of a unary call, even if the client's deadline is later; 0 = 10 s
+	DevOnly  bool          // served only with --dev
+	Class    Class
 }
 
-// Class says how long a call is served while memory runs out.
+// Class is a call's priority in load shedding. The percentages are of the memory limit.
 type Class int
 
 const (
-	Outcomes Class = iota - 1 // until 90 % of the memory limit, but each second one only from 80 % on
-	Ordinary                  // a stream until 80 %, a call until 90 %
-	Control                   // until 95 %: what operators do, and what has to be on record
-	Vital                     // always: heartbeats, liveness
+	Outcomes Class = iota - 1 // every second call is shed from 80%, and all from 90%
+	Ordinary                  // streams are shed from 80%, unary calls from 90%
+	Control                   // shed from 95%: operator calls and audit records
+	Vital                     // never shed: heartbeats and liveness checks
 )
 
-// unaryCap bounds a unary call whose rule says nothing else.
-const unaryCap = 10 * time.Second
+// DefaultTimeout applies to a unary call whose rule has no Cap.
+const DefaultTimeout = 10 * time.Second
 
-// Deadline is the longest that a unary call takes.
-func (r Rule) Deadline() time.Duration { return cmp.Or(r.Cap, unaryCap) }
+// Deadline returns the timeout of a unary call.
+func (r Rule) Deadline() time.Duration { return cmp.Or(r.Cap, DefaultTimeout) }
 
+// Message size limits.
 const (
-	smallMessage = 256 << 10
-	statsMessage = 4 << 20
-	observations = 1 << 20
-	listMessage  = 1<<20 + 64<<10 // a list or a configuration, and what is around it
+	SmallMessage    = 256 << 10 // the default
+	LargestMessage  = 4 << 20
+	IdentityMessage = 64 << 10
+	reportMessage   = 1 << 20
+	listMessage     = 1<<20 + 64<<10 // a proxy list or pool configuration, plus the other fields
 )
+
+// The xDS methods are spelled out to avoid importing Envoy's packages.
+const (
+	ADSMethod = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources"
+	LRSMethod = "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats"
+)
+
+// OFREPMethod stands for both OFREP routes in metrics and rate limits.
+const OFREPMethod = "/ofrep/v1/evaluate/flags"
+
+// OFREPRule is not in Policy, which lists only gRPC methods.
+var OFREPRule = Rule{Roles: []Role{Evaluator, Workload, Deployer, Admin}, MaxBytes: 64 << 10, Rate: 10_000, Burst: 20_000}
 
 var (
 	admins    = []Role{Admin}
-	operators = []Role{Admin, Viewer, Deployer}
 	workloads = []Role{Workload}
 	checkers  = []Role{Checker}
 	workers   = []Role{Worker}
 )
 
-// admin is the rule of an operator RPC. Deployers are also subject to [caller.authorize].
+// admin is the rule of an operator RPC. Deployers are also subject to [Caller.Authorize].
 func admin(also ...Role) Rule {
-	return Rule{Roles: append([]Role{Admin}, also...), MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Control}
+	return Rule{Roles: append([]Role{Admin}, also...), MaxBytes: SmallMessage, Rate: 100, Burst: 400, Class: Control}
 }
 
-// published carries a whole list or configuration.
-func published() Rule {
+// poolDocument is for a request that carries a whole proxy list or pool configuration.
+func poolDocument() Rule {
 	r := admin()
 	r.MaxBytes, r.Rate, r.Burst = listMessage, 10, 40
 	return r
 }
 
-// imported is a list that takes several transactions.
-func imported() Rule {
-	r := published()
+// proxyImport allows time for the several transactions that an import needs.
+func proxyImport() Rule {
+	r := poolDocument()
 	r.Cap = time.Minute
 	return r
 }
 
-// serviceFiles carries the configuration of many services.
+// serviceFiles is for a request that carries the configuration of many services.
 func serviceFiles(also ...Role) Rule {
 	r := admin(also...)
 	r.MaxBytes, r.Rate, r.Burst, r.Cap = 4<<20, 10, 100, time.Minute
 	return r
 }
 
-// ofWorker is a call that keeps a worker going.
-func ofWorker(rate float64, burst int) Rule {
-	return Rule{Roles: workers, Object: "worker_id", MaxBytes: smallMessage, Rate: rate, Burst: burst, Class: Vital}
+// workerSession is for a call that a worker needs to stay in service.
+func workerSession(rate float64, burst int) Rule {
+	return Rule{Roles: workers, Object: "worker_id", MaxBytes: SmallMessage, Rate: rate, Burst: burst, Class: Vital}
 }
 
 func liveness() Rule {
-	return Rule{Roles: []Role{Anyone}, MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Vital}
+	return Rule{Roles: []Role{Anyone}, MaxBytes: SmallMessage, Rate: 100, Burst: 400, Class: Vital}
 }
 
-func reflected() Rule {
+func devOnly() Rule {
 	r := admin()
 	r.DevOnly = true
 	return r
 }
 
-// reload starts a process, so it may not be asked for as often as the rest, and
-// it may take longer: a start has up to 22 s until it is proven, and may have to
-// wait for one that is under way.
-func reload() Rule {
+// pluginReload has a lower rate and a longer timeout, because it starts a process. The
+// startup checks take up to 22 s, and may have to wait for another start in flight.
+func pluginReload() Rule {
 	r := admin()
 	r.Rate, r.Burst, r.Cap = 1, 60, time.Minute
 	return r
 }
 
-// whole reads all of the store, so it is slow and not for every second.
-func whole() Rule {
+// storeScan is for a slow call that reads the whole store.
+func storeScan() Rule {
 	r := admin()
 	r.Rate, r.Burst, r.Cap = 1, 10, time.Minute
 	return r
 }
 
-// Policy is the table. An RPC without a row is denied, and a test compares the
-// table with the services that are registered.
+// Policy maps each full gRPC method name to its rule. A method without a rule is denied.
+// A test in package api compares this table with the registered services.
 var Policy = map[string]Rule{
-	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 500, Burst: 2000, Class: Vital},
-	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
-	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: statsMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
-	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
-	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
+	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: SmallMessage, Rate: 500, Burst: 2000, Class: Vital},
+	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
+	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: LargestMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
+	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
+	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: SmallMessage, Rate: 2000, Burst: 4000},
 
-	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
-	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
+	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
+	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000, Class: Control},
 
-	adsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
-	lrsMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	ADSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
+	LRSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
 
 	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
@@ -164,40 +177,40 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(Deployer),
 	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(Viewer, Deployer),
 
-	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
-	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
-	controlplanev1.CheckerControlPlane_ReportObservations_FullMethodName: {Roles: checkers, Object: "checker_id", MaxBytes: observations, Rate: 2000, Burst: 4000},
+	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
+	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
+	controlplanev1.CheckerControlPlane_ReportObservations_FullMethodName: {Roles: checkers, Object: "checker_id", MaxBytes: reportMessage, Rate: 2000, Burst: 4000},
 
-	controlplanev1.WorkerControlPlane_RegisterWorker_FullMethodName:      ofWorker(10, 40),
-	controlplanev1.WorkerControlPlane_WatchSnapshots_FullMethodName:      ofWorker(10, 40),
-	controlplanev1.WorkerControlPlane_AcknowledgeSnapshot_FullMethodName: ofWorker(200, 400),
-	controlplanev1.WorkerControlPlane_ReportRuntime_FullMethodName:       ofWorker(200, 400),
-	controlplanev1.WorkerControlPlane_AcknowledgeDrain_FullMethodName:    ofWorker(200, 4_096),
-	controlplanev1.WorkerControlPlane_ReportOutcomes_FullMethodName:      {Roles: workers, Object: "worker_id", MaxBytes: observations, Rate: 200, Burst: 400},
+	controlplanev1.WorkerControlPlane_RegisterWorker_FullMethodName:      workerSession(10, 40),
+	controlplanev1.WorkerControlPlane_WatchSnapshots_FullMethodName:      workerSession(10, 40),
+	controlplanev1.WorkerControlPlane_AcknowledgeSnapshot_FullMethodName: workerSession(200, 400),
+	controlplanev1.WorkerControlPlane_ReportRuntime_FullMethodName:       workerSession(200, 400),
+	controlplanev1.WorkerControlPlane_AcknowledgeDrain_FullMethodName:    workerSession(200, 4_096),
+	controlplanev1.WorkerControlPlane_ReportOutcomes_FullMethodName:      {Roles: workers, Object: "worker_id", MaxBytes: reportMessage, Rate: 200, Burst: 400},
 
-	controlplanev1.PoolAdmin_PublishConfig_FullMethodName:      published(),
+	controlplanev1.PoolAdmin_PublishConfig_FullMethodName:      poolDocument(),
 	controlplanev1.PoolAdmin_GetConfig_FullMethodName:          admin(),
 	controlplanev1.PoolAdmin_SetUpstreamEnabled_FullMethodName: admin(),
 	controlplanev1.PoolAdmin_SetRouting_FullMethodName:         admin(),
-	controlplanev1.PoolAdmin_ImportProxies_FullMethodName:      imported(),
+	controlplanev1.PoolAdmin_ImportProxies_FullMethodName:      proxyImport(),
 	controlplanev1.PoolAdmin_ListProxies_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_UpdateProxy_FullMethodName:        admin(),
 	controlplanev1.PoolAdmin_BeginDrain_FullMethodName:         admin(),
-	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
+	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: SmallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
 	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),
 
 	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(Viewer),
-	donav1.HostAdmin_ReloadPlugin_FullMethodName:   reload(),
+	donav1.HostAdmin_ReloadPlugin_FullMethodName:   pluginReload(),
 	donav1.HostAdmin_ResetPlugin_FullMethodName:    admin(),
 	donav1.HostAdmin_TailPluginLogs_FullMethodName: admin(),
 	donav1.HostAdmin_GetHost_FullMethodName:        admin(Viewer),
 	donav1.HostAdmin_AdoptStore_FullMethodName:     admin(),
 	donav1.HostAdmin_ReleaseStore_FullMethodName:   admin(),
-	donav1.HostAdmin_PruneAudit_FullMethodName:     whole(),
-	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: smallMessage, Rate: 1000, Burst: 4000},
-	donav1.HostAdmin_CheckStore_FullMethodName:     whole(),
-	donav1.HostAdmin_BackupStore_FullMethodName:    whole(),
+	donav1.HostAdmin_PruneAudit_FullMethodName:     storeScan(),
+	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: SmallMessage, Rate: 1000, Burst: 4000},
+	donav1.HostAdmin_CheckStore_FullMethodName:     storeScan(),
+	donav1.HostAdmin_BackupStore_FullMethodName:    storeScan(),
 	donav1.HostAdmin_CreateToken_FullMethodName:    admin(),
 	donav1.HostAdmin_RevokeToken_FullMethodName:    admin(),
 	donav1.HostAdmin_RolloverCA_FullMethodName:     admin(),
@@ -223,14 +236,14 @@ var Policy = map[string]Rule{
 	donav1.Access_RevokeApiToken_FullMethodName: admin(),
 	donav1.Access_GetCaller_FullMethodName:      liveness(),
 
-	// All instances of a service are one identity: 10,000 of them renew SVIDs of an hour
-	// 5.6 times a second, and some of them start at once.
-	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: bootstrapMessage, Rate: 10, Burst: 600, Class: Control},
+	// All instances of a service share one identity. With one-hour SVIDs, 10,000 instances
+	// renew 5.6 times per second, and the burst allows for those that start together.
+	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: IdentityMessage, Rate: 10, Burst: 600, Class: Control},
 
 	grpc_health_v1.Health_Check_FullMethodName: liveness(),
 	grpc_health_v1.Health_Watch_FullMethodName: liveness(),
 	grpc_health_v1.Health_List_FullMethodName:  liveness(),
 
-	reflectionv1.ServerReflection_ServerReflectionInfo_FullMethodName:      reflected(),
-	reflectionv1alpha.ServerReflection_ServerReflectionInfo_FullMethodName: reflected(),
+	reflectionv1.ServerReflection_ServerReflectionInfo_FullMethodName:      devOnly(),
+	reflectionv1alpha.ServerReflection_ServerReflectionInfo_FullMethodName: devOnly(),
 }

@@ -6,40 +6,37 @@ import (
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// Percent of the memory limit from which calls are refused, most needed last.
+// Load shedding thresholds, in percent of the memory limit.
 const (
-	shedStreams  = 80 // no new streams but those of operators and heartbeats, and each second report of outcomes
-	shedCalls    = 90 // nothing but operators, audit and heartbeats
-	shedControl  = 95 // nothing but heartbeats and liveness
-	pressureLook = 100 * time.Millisecond
+	shedStreams = 80 // sheds new Ordinary streams and every second Outcomes call
+	shedCalls   = 90 // sheds everything but Control and Vital
+	shedControl = 95 // sheds everything but Vital
 )
 
-// pressure says what is served at the memory that is in use. The zero value serves
-// everything. Streams that are open go on: what they need is bounded elsewhere.
-type pressure struct {
+const memoryPollInterval = 100 * time.Millisecond
+
+// loadShedder rejects new calls by class as memory use grows. The zero value allows all
+// calls. It does not close open streams, whose memory is limited elsewhere.
+type loadShedder struct {
 	read func() (used, limit uint64)
 
-	mu      sync.Mutex
-	looked  time.Time
-	percent uint64
-	halved  atomic.Uint64 // reports of outcomes that were looked at while half of them is served
+	mu       sync.Mutex
+	polled   time.Time
+	percent  uint64
+	outcomes atomic.Uint64 // Outcomes calls received between shedStreams and shedCalls
 }
 
-func (p *pressure) serves(c Class, stream bool, now time.Time) bool {
-	if p.read == nil || c == Vital {
+func (s *loadShedder) allows(c Class, stream bool, now time.Time) bool {
+	if s.read == nil || c == Vital {
 		return true
 	}
-	switch percent := p.now(now); {
+	switch percent := s.usedPercent(now); {
 	case percent < shedStreams:
 		return true
 	case percent < shedCalls && c == Outcomes:
-		return p.halved.Add(1)%2 == 0 // who is refused keeps what it has counted, and reports it later, with more
+		return s.outcomes.Add(1)%2 == 0 // a rejected client keeps its counts for its next report
 	case percent < shedCalls:
 		return c == Control || !stream
 	case percent < shedControl:
@@ -48,32 +45,27 @@ func (p *pressure) serves(c Class, stream bool, now time.Time) bool {
 	return false
 }
 
-func (p *pressure) now(now time.Time) uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if now.Sub(p.looked) >= pressureLook {
-		used, limit := p.read()
-		p.looked, p.percent = now, 0
+func (s *loadShedder) usedPercent(now time.Time) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now.Sub(s.polled) >= memoryPollInterval {
+		used, limit := s.read()
+		s.polled, s.percent = now, 0
 		if limit > 0 {
-			p.percent = used * 100 / limit
+			s.percent = used * 100 / limit
 		}
 	}
-	return p.percent
+	return s.percent
 }
 
-// class is that of the rule, but that a report with audits is one that has to be on
-// record.
-func class(rule Rule, req any) Class {
+// requestClass returns the rule's class, raised to Control for a report with audit records.
+func requestClass(rule Rule, req any) Class {
 	if batch, ok := req.(*donav1.StatsBatch); ok && len(batch.GetAudits()) > 0 {
 		return max(rule.Class, Control)
 	}
 	return rule.Class
 }
 
-func shed() error {
-	s := status.New(codes.ResourceExhausted, "this host is low on memory and is shedding load; try another host or retry later")
-	if with, err := s.WithDetails(&errdetails.ErrorInfo{Reason: "memory", Domain: "dona"}, &errdetails.RetryInfo{RetryDelay: durationpb.New(5 * time.Second)}); err == nil {
-		s = with
-	}
-	return s.Err()
+func sheddingError() error {
+	return Exhausted("this host is low on memory and is shedding load; try another host or retry later", "memory", 5*time.Second)
 }

@@ -1,76 +1,70 @@
-// Package api is the host's edge. Each transport (gRPC, HTTP) authenticates its
-// callers; one guard then applies the table of roles and limits, calls a handler and
-// converts its error to a status. No other package of the host uses gRPC codes.
+// Package api implements the host's RPC handlers. Package host calls [NewEdge], which
+// registers them on a gRPC server and an HTTP handler.
 //
-// [NewEdge] returns the servers with every service registered.
+// Before a handler runs, package admission authenticates the caller and enforces the
+// method's rule in [Policy]. A handler validates the request, checks that it concerns the
+// caller's own objects, and calls the package that owns the data. Package rpcstatus
+// converts its error to a status.
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
-	"connectrpc.com/connect"
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
 
 	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/internal/cluster"
+	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/snapshot"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// Options of the server.
+// Options configures an [Edge]. Set exactly one of Identity, Dev and Plaintext.
 type Options struct {
-	ControlPlane *ControlPlane        // nil: the host waits for its store, and answers HostAdmin and health alone
-	Checkers     *CheckerControlPlane // nil with it
-	Workers      *WorkerControlPlane  // nil with it
-	PoolAdmin    *PoolAdmin           // nil with it
+	ControlPlane *ControlPlane        // nil while the host waits for its store and serves only HostAdmin and health
+	Checkers     *CheckerControlPlane // nil if ControlPlane is
+	Workers      *WorkerControlPlane  // nil if ControlPlane is
+	PoolAdmin    *PoolAdmin           // nil if ControlPlane is
 	HostAdmin    *HostAdmin
 	Health       *health.Server
-	Dev          bool                 // everyone on loopback is local:dev with every role
-	Plaintext    bool                 // everyone is plaintext:anyone with every role; what only --dev has is left out
-	Identity     Identity             // who the host is, and whom it trusts: mTLS; nil with Dev or Plaintext
-	TrustDomain  spiffeid.TrustDomain // that callers have to be of; with Identity
-	Environment  string               // that workers and checkers have to be of; empty = any
-	Published    Environment          // of the published configuration, which goes before Environment; nil = none
+	Dev          bool                 // callers need no credential and act as DevActor; listen only on loopback
+	Plaintext    bool                 // callers need no credential and act as PlaintextActor; dev-only methods are denied
+	Identity     Identity             // enables mTLS
+	TrustDomain  spiffeid.TrustDomain // required of client certificates
+	Environment  string               // required of workers and checkers; empty = any
+	Published    Environment          // that of the published configuration, which overrides Environment; may be nil
 	Caps         Caps
 	Bounds       Bounds
-	Memory       func() (used, limit uint64) // to shed load by; nil = never
+	Memory       func() (used, limit uint64) // for load shedding; nil disables it
 	Logger       hclog.Logger
 	Registerer   prometheus.Registerer
-	Calls        stats.Handler       // sees every call, for traces; nil = none
-	Interceptors []grpc.ServerOption // more of them, behind the checks; for tests that count
-	SendTimeout  time.Duration       // a send blocked for longer ends a stream that is no feed; 0 = 10 s
-	Reauthorise  time.Duration       // how long a connection lives on one look at its certificate; 0 = 30 min
+	Calls        stats.Handler       // traces every call; may be nil
+	Interceptors []grpc.ServerOption // additional options; chained interceptors run after admission
+	SendTimeout  time.Duration       // closes a stream, other than a snapshot feed, whose send blocks this long; 0 = 10 s
+	Reauthorise  time.Duration       // interval between checks of an open connection's certificate; 0 = 30 min
 	Revocations  Revocations         // nil = no certificate is revoked
 	Roles        *access.Mapping     // nil = only Dodona's own ID paths have roles
 	Monitor      *cluster.Monitor    // nil = the store is not shared
 }
-
-// Environment is that of the workers and checkers that may call; empty = nothing is said
-// of it.
-type Environment func(ctx context.Context) (string, error)
-
-const defaultSendTimeout = 10 * time.Second
 
 // Edge is the host's API on all transports, with shared limits and metrics.
 type Edge struct {
 	GRPC *grpc.Server
 	HTTP http.Handler // the operator RPCs, at /<service>/<method>
 
-	guard *guard
+	web *Handler
 }
 
 // New returns the gRPC server of a new [Edge].
@@ -87,42 +81,30 @@ func NewEdge(o Options) (*Edge, error) {
 	if (o.Identity == nil) != (o.Dev || o.Plaintext) {
 		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
-	o.Bounds = o.Bounds.filled()
-	g := &guard{dev: o.Dev, plaintext: o.Plaintext, waiting: o.ControlPlane == nil, log: o.Logger, limiters: newLimiters(), lookups: newLimiters(), parsing: newParsing(snapshot.Codec()),
-		monitor: o.Monitor, environment: o.Environment, published: o.Published, sendTimeout: cmp.Or(o.SendTimeout, defaultSendTimeout), longest: o.Bounds.StreamDuration}
-	var err error
-	if g.metrics, err = newMetrics(o.Registerer); err != nil {
-		return nil, fmt.Errorf("api: metrics: %w", err)
+	tokens := access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
+	guard, err := newGuard(guardOptions{
+		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,
+		Roles: o.Roles, Revocations: o.Revocations, Reauthorise: o.Reauthorise, Tokens: tokens,
+		Policy: Policy, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor, Environment: o.Environment, Published: o.Published,
+		Caps: o.Caps, Bounds: o.Bounds, SendTimeout: o.SendTimeout, Memory: o.Memory,
+		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("api: %w", err)
 	}
-	g.pressure.read = o.Memory
-	g.door = newDoor(o, g.metrics)
-	options := append(snapshot.ServerOptions(),
-		grpc.ForceServerCodecV2(g.parsing),
-		grpc.ChainUnaryInterceptor(unaryRetryOnExpiry, g.unary),
-		grpc.ChainStreamInterceptor(streamRetryOnExpiry, g.stream),
-		grpc.MaxConcurrentStreams(o.Bounds.Streams),
-		grpc.MaxRecvMsgSize(o.Bounds.MessageBytes),
-		grpc.MaxSendMsgSize(snapshot.MaxFrame),
-		grpc.MaxHeaderListSize(8<<10),
-		grpc.ConnectionTimeout(5*time.Second),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: o.Bounds.KeepaliveMinTime, PermitWithoutStream: true}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: o.Bounds.KeepaliveTime, Timeout: o.Bounds.KeepaliveTimeout, MaxConnectionIdle: 10 * time.Minute}),
-	)
+	options := guard.ServerOptions()
 	if o.Calls != nil {
 		options = append(options, grpc.StatsHandler(o.Calls))
 	}
-	if !o.Dev {
-		options = append(options, grpc.Creds(g.door))
-	}
 	server := grpc.NewServer(append(options, o.Interceptors...)...)
-	web := &httpAPI{guard: g, maxBytes: o.Bounds.MessageBytes, traces: o.Calls, errors: connect.NewErrorWriter(), methods: map[string]*httpMethod{}}
+	web := newHandler(guard, o.Calls)
 	both := bothTransports{server, web}
 	if o.ControlPlane != nil {
 		donav1.RegisterControlPlaneServer(both, o.ControlPlane)
 		controlplanev1.RegisterCheckerControlPlaneServer(server, o.Checkers)
 		controlplanev1.RegisterWorkerControlPlaneServer(server, o.Workers)
 		controlplanev1.RegisterPoolAdminServer(both, o.PoolAdmin)
-	} else { // admit answers for them
+	} else { // the guard rejects their calls
 		donav1.RegisterControlPlaneServer(both, donav1.UnimplementedControlPlaneServer{})
 		controlplanev1.RegisterCheckerControlPlaneServer(server, controlplanev1.UnimplementedCheckerControlPlaneServer{})
 		controlplanev1.RegisterWorkerControlPlaneServer(server, controlplanev1.UnimplementedWorkerControlPlaneServer{})
@@ -133,114 +115,38 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
-	g.tokens = access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
-	donav1.RegisterAccessServer(both, &accessServer{tokens: g.tokens})
+	donav1.RegisterAccessServer(both, &accessServer{tokens: tokens})
 	donav1.RegisterIdentityServer(server, &renewals{host: o.HostAdmin})
 	grpc_health_v1.RegisterHealthServer(server, o.Health)
 	if o.Dev {
 		reflection.Register(server)
 	}
-	return &Edge{GRPC: server, HTTP: web, guard: g}, nil
+	return &Edge{GRPC: server, HTTP: web, web: web}, nil
+}
+
+// ProtectMetrics admits only admins and viewers, because metrics describe every
+// service. Load shedding does not apply.
+func (e *Edge) ProtectMetrics(next http.Handler) http.Handler { return e.web.ProtectMetrics(next) }
+
+// AdmitREST authenticates and limits a request to the /v1 routes; see rest.Options.Admit.
+func (e *Edge) AdmitREST(r *http.Request, method, tokenActor string, call func(ctx context.Context, actor string) error) error {
+	return e.web.AdmitREST(r, method, tokenActor, call)
+}
+
+// OFREP returns the handler for remote flag evaluation; see [Handler.OFREP].
+func (e *Edge) OFREP(flags *ofrep.Evaluator, sameOrigin func(http.HandlerFunc) http.HandlerFunc) http.HandlerFunc {
+	return e.web.OFREP(flags, sameOrigin)
 }
 
 type bothTransports struct {
 	grpc *grpc.Server
-	http *httpAPI
+	http *Handler
 }
 
 func (b bothTransports) RegisterService(desc *grpc.ServiceDesc, service any) {
 	b.grpc.RegisterService(desc, service)
-	b.http.register(desc, service)
+	b.http.RegisterService(desc, service)
 }
 
-func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
-	received := g.parsing.take(req)
-	c, err := g.identify(ctx)
-	if err != nil {
-		return nil, g.reject(info.FullMethod, err)
-	}
-	err = g.serve(ctx, c, info.FullMethod, false, req, func(ctx context.Context, maxBytes int) (err error) {
-		if err := received.judge(maxBytes); err != nil {
-			return err
-		}
-		if err := who(ctx).authorize(req); err != nil {
-			return err
-		}
-		resp, err = handler(ctx, req)
-		return err
-	})
-	return resp, err
-}
-
-func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	c, err := g.identify(ss.Context())
-	if err != nil {
-		return g.reject(info.FullMethod, err)
-	}
-	if g.monitor != nil && sendsConfig(info.FullMethod) {
-		ss = holdable{ss, g}
-	}
-	return g.serve(ss.Context(), c, info.FullMethod, true, nil, func(ctx context.Context, maxBytes int) error {
-		run := func(ctx context.Context) error {
-			return handler(srv, &guarded{ss, ctx, c.caller, maxBytes, g.parsing, g.sendTimeout, g.lasts(info.FullMethod) > 0})
-		}
-		if g.monitor != nil && watchesConfig(info.FullMethod) {
-			return g.whileCurrent(ctx, ss, run)
-		}
-		return run(ctx)
-	})
-}
-
-// guarded is a stream whose messages are held to the rule's size, and whose client
-// has to read what it is sent.
-type guarded struct {
-	grpc.ServerStream
-	ctx      context.Context
-	caller   *caller
-	maxBytes int
-	parsing  parsing
-	within   time.Duration // longest send
-	bounded  bool          // a receive ends with ctx
-}
-
-// SendMsg ends after a while when the client does not read. The send itself is
-// left behind then: the handler must return, which ends it. Feeds time their own
-// sends.
-func (s *guarded) SendMsg(m any) error {
-	if _, ours := m.(snapshot.Encoded); ours {
-		return s.ServerStream.SendMsg(m)
-	}
-	return snapshot.Send(s.ctx, s.ServerStream, m, s.within)
-}
-
-func (s *guarded) Context() context.Context { return s.ctx }
-
-func (s *guarded) RecvMsg(m any) error {
-	if !s.bounded {
-		return s.receive(m)
-	}
-	return receiveWithin(s.ctx, s.receive, m)
-}
-
-// receiveWithin abandons the receive when ctx ends. The handler must then return, which
-// releases it.
-func receiveWithin(ctx context.Context, receive func(any) error, m any) error {
-	received := make(chan error, 1)
-	go func() { received <- receive(m) }()
-	select {
-	case err := <-received:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (s *guarded) receive(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil {
-		return err
-	}
-	if err := s.parsing.take(m).judge(s.maxBytes); err != nil {
-		return err
-	}
-	return s.caller.authorize(m)
-}
+// actor returns the caller's name for audit entries.
+func actor(ctx context.Context) string { return FromContext(ctx).Actor }

@@ -130,10 +130,10 @@ func (k *sharings) get(name string) (shared *donav1.SharedService, known bool) {
 // watches on behalf of its own service; of anyone else, the request says on whose.
 func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRequest) (_ context.Context, leave func(), err error) {
 	behalf := req.CallerService
-	if own := who(ctx).service(); own != "" && behalf == "" {
+	if own := FromContext(ctx).Service(); own != "" && behalf == "" {
 		behalf = own
 	}
-	if err := who(ctx).is(identity.Service, "caller_service", behalf); err != nil {
+	if err := FromContext(ctx).CheckName(identity.Service, "caller_service", behalf); err != nil {
 		return nil, nil, err
 	}
 	ctx, end := context.WithCancelCause(ctx)

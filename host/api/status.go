@@ -152,7 +152,7 @@ func (s *ControlPlane) WatchStatus(req *donav1.GetStatusRequest, stream donav1.C
 func (s *ControlPlane) ListServices(ctx context.Context, _ *donav1.ListServicesRequest) (reply *donav1.ListServicesReply, err error) {
 	err = s.Store.View(ctx, func(tx store.ReadTx) error {
 		services, err := s.Plane.Services(tx)
-		services = slices.DeleteFunc(services, func(name string) bool { return !who(ctx).sees(name) })
+		services = slices.DeleteFunc(services, func(name string) bool { return !FromContext(ctx).CanSee(name) })
 		reply = &donav1.ListServicesReply{Services: services}
 		return err
 	})

@@ -100,7 +100,7 @@ func (s *HostAdmin) CheckStore(ctx context.Context, _ *donav1.CheckStoreRequest)
 		r.Problems, reply.Warnings = append(r.Problems, f.Problems...), f.Warnings
 	}
 	for _, p := range r.Problems[:min(len(r.Problems), fsck.MaxProblems)] {
-		reply.Problems = append(reply.Problems, clip(p))
+		reply.Problems = append(reply.Problems, Truncate(p))
 	}
 	return reply, nil
 }

@@ -49,7 +49,7 @@ func checkSource(ctx context.Context, source, service string) error {
 	if err := refusal.Check("source", limits.Name(source)); err != nil {
 		return err
 	}
-	return who(ctx).is(identity.Controller, "source", source)
+	return FromContext(ctx).CheckName(identity.Controller, "source", source)
 }
 
 func checkChanges(req *donav1.SyncEndpointsRequest) error {

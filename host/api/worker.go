@@ -247,7 +247,7 @@ func (s *WorkerControlPlane) AcknowledgeDrain(ctx context.Context, req *controlp
 }
 
 func ownWorker(ctx context.Context, id string) error {
-	return who(ctx).is(identity.Worker, "worker_id", id)
+	return FromContext(ctx).CheckName(identity.Worker, "worker_id", id)
 }
 
 func checkSession(worker, session string) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -62,11 +63,13 @@ func registerXDS(server *grpc.Server, s *ControlPlane) {
 	}
 }
 
-// Marshal sends the shared parts of an xDS response without copying them.
-func (p parsing) Marshal(v any) (mem.BufferSlice, error) {
+// xdsCodec sends the shared parts of an xDS response without copying them.
+type xdsCodec struct{ encoding.CodecV2 }
+
+func (c xdsCodec) Marshal(v any) (mem.BufferSlice, error) {
 	response, ok := v.(xds.Response)
 	if !ok {
-		return p.CodecV2.Marshal(v)
+		return c.CodecV2.Marshal(v)
 	}
 	parts := make(mem.BufferSlice, len(response))
 	for i, part := range response {
@@ -81,7 +84,7 @@ func checkNode(ctx context.Context, node *corev3.Node) error {
 		return refusal.Field("node", "is required in the first request")
 	}
 	if node.Cluster != "" {
-		if err := who(ctx).is(identity.Service, "node.cluster", node.Cluster); err != nil {
+		if err := FromContext(ctx).CheckName(identity.Service, "node.cluster", node.Cluster); err != nil {
 			return err
 		}
 	}
@@ -90,7 +93,7 @@ func checkNode(ctx context.Context, node *corev3.Node) error {
 
 func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) error {
 	first := &discoveryv3.DiscoveryRequest{}
-	if err := receiveWithin(ctx, stream.RecvMsg, first); err != nil {
+	if err := Receive(ctx, stream.RecvMsg, first); err != nil {
 		return err
 	}
 	if err := checkNode(ctx, first.Node); err != nil {
@@ -106,7 +109,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 			// A store outage must not stop routing. AuditXDSCallers retries.
 			_ = s.Plane.RecordXDSCallers(ctx, map[string][]string{c.Service: {c.Actor}})
 		},
-		Revoked: func() bool { return errors.Is(context.Cause(ctx), errRevoked) },
+		Revoked: func() bool { return errors.Is(context.Cause(ctx), ErrRevoked) },
 	}, first)
 }
 
@@ -145,7 +148,7 @@ func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigR
 // serveLRS counts load reports like the calls in ReportStats, under the same sharing rules.
 func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) error {
 	req := &loadv3.LoadStatsRequest{}
-	if err := receiveWithin(ctx, stream.RecvMsg, req); err != nil {
+	if err := Receive(ctx, stream.RecvMsg, req); err != nil {
 		return err
 	}
 	if err := checkNode(ctx, req.Node); err != nil {
@@ -156,7 +159,7 @@ func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) e
 	}
 	pace := rate.NewLimiter(loadReportRate, loadReportRate)
 	for first := true; ; first = false {
-		if err := receiveWithin(ctx, stream.RecvMsg, req); err != nil {
+		if err := Receive(ctx, stream.RecvMsg, req); err != nil {
 			return err
 		}
 		for calls := range slices.Chunk(xds.Outcomes(req.ClusterStats, s.Wall(), first), limits.StatsItems) {
