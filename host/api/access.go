@@ -6,6 +6,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/authz"
 )
 
 // accessServer serves dona.v1.Access.
@@ -32,7 +33,7 @@ func (s *accessServer) RevokeApiToken(ctx context.Context, req *donav1.RevokeApi
 
 // GetCaller describes the caller.
 func (s *accessServer) GetCaller(ctx context.Context, _ *donav1.GetCallerRequest) (*donav1.Caller, error) {
-	c := FromContext(ctx)
+	c := authz.FromContext(ctx)
 	reply := &donav1.Caller{Actor: c.Actor, Services: c.Scope}
 	if own := c.Service(); own != "" {
 		reply.Services = []string{own}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -55,7 +56,7 @@ func (s *HostAdmin) checkBeforeBackup(ctx context.Context) (f audit.Findings) {
 		f, err = s.Archive.Check(ctx, backupReadTime)
 	}
 	if err != nil {
-		f.Problems = append(f.Problems, Truncate("cannot check that the audit archive is complete: "+err.Error()))
+		f.Problems = append(f.Problems, rpcstatus.Truncate("cannot check that the audit archive is complete: "+err.Error()))
 	}
 	return f
 }

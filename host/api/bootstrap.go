@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/admission"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -23,11 +24,11 @@ func NewBootstrap(issuer *identity.Issuer, log hclog.Logger) *grpc.Server {
 // NewBootstrapTLS is NewBootstrap over TLS with the host's certificate. With
 // allowPlaintext, the same port also serves clients that do not use TLS.
 func NewBootstrapTLS(issuer *identity.Issuer, id Identity, allowPlaintext bool, log hclog.Logger) *grpc.Server {
-	return newBootstrap(issuer, BootstrapTLS(id, allowPlaintext), log)
+	return newBootstrap(issuer, admission.BootstrapTLS(id, allowPlaintext), log)
 }
 
 func newBootstrap(issuer *identity.Issuer, creds credentials.TransportCredentials, log hclog.Logger) *grpc.Server {
-	server := NewBootstrapServer(creds, log)
+	server := admission.NewBootstrapServer(creds, log)
 	donav1.RegisterIdentityServer(server, &bootstrap{issuer: issuer})
 	return server
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/plugins/probe"
@@ -74,7 +75,7 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 		}
 		r.Probes = append(r.Probes, p.Name)
 	}
-	if err := FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := authz.FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return nil, err
 	}
 	if req.SupportedProtocolVersion != checkerProtocol {
@@ -96,7 +97,7 @@ func (s *CheckerControlPlane) StreamCheckTasks(req *controlplanev1.StreamCheckTa
 	if err := checkLevels(req.Levels); err != nil {
 		return err
 	}
-	if err := FromContext(stream.Context()).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := authz.FromContext(stream.Context()).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return err
 	}
 	claim := check.Claim{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Most: int(min(req.MaxInFlight, limits.CheckWindow))}
@@ -186,7 +187,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 			return nil, err
 		}
 	}
-	if err := FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
+	if err := authz.FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return nil, err
 	}
 	reports := make([]check.Report, len(req.Observations))

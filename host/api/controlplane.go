@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/internal/xds"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -112,7 +113,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		if caller := c.GetCallerService(); caller == "" || caller == by.Service {
 			continue
 		}
-		if err := FromContext(ctx).CheckName(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
+		if err := authz.FromContext(ctx).CheckName(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
 			return nil, err
 		}
 	}
@@ -128,7 +129,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 
 // reporter is the caller as one that watches and reports.
 func reporter(ctx context.Context) service.Reporter {
-	return service.Reporter{Actor: actor(ctx), Service: FromContext(ctx).Service()}
+	return service.Reporter{Actor: actor(ctx), Service: authz.FromContext(ctx).Service()}
 }
 
 // GetAttestation returns a signed report of a service's audit chain, or of the

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/apply"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -40,12 +41,12 @@ func (s *declarativeServer) Export(ctx context.Context, req *donav1.ExportReques
 }
 
 func (s *declarativeServer) permissions(ctx context.Context) apply.Caller {
-	c := FromContext(ctx)
+	c := authz.FromContext(ctx)
 	permissions := apply.Caller{
-		Actor: c.Actor, Admin: c.HasRole(Admin),
+		Actor: c.Actor, Admin: c.HasRole(authz.Admin),
 		CheckService: func(name string) error { return c.Authorize(&donav1.GetStatusRequest{Service: name}) },
 	}
-	if c.HasRole(Policy[donav1.Declarative_Apply_FullMethodName].Roles...) {
+	if Policy[donav1.Declarative_Apply_FullMethodName].allows(c) {
 		permissions.Authorize = func(req proto.Message) error { return s.authorizeStep(ctx, req) }
 	}
 	return permissions
@@ -74,11 +75,11 @@ func (s *declarativeServer) authorizeStep(ctx context.Context, req proto.Message
 		}
 	}
 	rule := Policy[method]
-	if !FromContext(ctx).HasRole(rule.Roles...) {
+	if !rule.allows(authz.FromContext(ctx)) {
 		return refusal.New(refusal.Denied, "changing or deleting this setting requires the admin role")
 	}
 	if flag, _ := req.(*donav1.SetFlagRequest); !flag.GetDelete() && proto.Size(req) > rule.MaxBytes {
 		return refusal.New(refusal.Exhausted, "has %d bytes; the limit is %d", proto.Size(req), rule.MaxBytes)
 	}
-	return FromContext(ctx).Authorize(req)
+	return authz.FromContext(ctx).Authorize(req)
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+
+	"github.com/dodona-project/dodona/host/internal/authz"
 )
 
 // DeleteService deletes a service and keeps its audit log.
 func (s *ControlPlane) DeleteService(ctx context.Context, req *donav1.DeleteServiceRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.Delivery.DeleteService(ctx, actor(ctx), req, FromContext(ctx).HasRole(Admin))
+	return &donav1.Empty{}, s.Delivery.DeleteService(ctx, actor(ctx), req, authz.FromContext(ctx).HasRole(authz.Admin))
 }
 
 // DeleteRelease deletes a release that no active deployment uses.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -12,7 +13,7 @@ import (
 // so that it cannot use the host's secrets or network access. The http-json provider enforces
 // that for every caller. The built-in schemas reject other spellings of the keys read here.
 func (s *ControlPlane) authorizeQueries(ctx context.Context, req *donav1.StartRolloutRequest) error {
-	if !FromContext(ctx).HasRole(Deployer) {
+	if !authz.FromContext(ctx).HasRole(authz.Deployer) {
 		return nil
 	}
 	for _, q := range req.GetAnalysis() {

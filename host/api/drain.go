@@ -6,6 +6,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -22,7 +23,7 @@ func (s *ControlPlane) GetDrainStatus(ctx context.Context, req *donav1.GetDrainS
 	if err := refusal.Check("endpoint_id", limits.ID(req.EndpointId)); err != nil {
 		return nil, err
 	}
-	if err := FromContext(ctx).CheckName(identity.Service, "service", req.Service); err != nil {
+	if err := authz.FromContext(ctx).CheckName(identity.Service, "service", req.Service); err != nil {
 		return nil, err
 	}
 	var since uint64

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
@@ -36,11 +38,11 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 	if err := checkEndpoint(first); err != nil {
 		return err
 	}
-	if err := FromContext(stream.Context()).CheckName(identity.Service, "service", first.Service); err != nil {
+	if err := authz.FromContext(stream.Context()).CheckName(identity.Service, "service", first.Service); err != nil {
 		return err
 	}
 	lease, err := s.Sessions.Register(stream.Context(), session.Registration{
-		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: FromContext(stream.Context()).SPIFFEID(),
+		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: authz.FromContext(stream.Context()).SPIFFEID(),
 	})
 	if err != nil {
 		return err
@@ -94,11 +96,11 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 		return nil, session.ByHost, lease.Err()
 	case end.reason == session.Refused:
 		return nil, end.reason, end.err
-	case errors.Is(context.Cause(stream.Context()), ErrRevoked):
-		return nil, session.Refused, ErrRevoked // deliberate, so exempt from mass-failure protection
+	case errors.Is(context.Cause(stream.Context()), admission.ErrRevoked):
+		return nil, session.Refused, admission.ErrRevoked // deliberate, so exempt from mass-failure protection
 	case lease.Err() != nil:
 		return nil, session.Broken, lease.Err() // replaced or expired: nothing of it is left to end
-	case errors.Is(context.Cause(stream.Context()), ErrExpired):
+	case errors.Is(context.Cause(stream.Context()), admission.ErrExpired):
 		return nil, session.ByHost, stream.Context().Err() // it will return with a new certificate
 	}
 	return nil, session.Broken, cmp.Or(end.err, stream.Context().Err())

@@ -7,6 +7,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -29,7 +30,7 @@ func (s *HostAdmin) CreateToken(ctx context.Context, req *donav1.CreateTokenRequ
 		return nil, err
 	}
 	token, err := issuer.CreateToken(ctx, actor(ctx), identity.TokenRequest{
-		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses, ByAPIToken: FromContext(ctx).Token,
+		Service: req.Service, Path: req.Path, TTL: time.Duration(req.TtlSeconds) * time.Second, Uses: req.Uses, ByAPIToken: authz.FromContext(ctx).Token,
 	})
 	if err != nil {
 		return nil, err
@@ -95,7 +96,7 @@ func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) 
 	if req.BootstrapToken != "" {
 		return nil, refusal.Field("bootstrap_token", "is accepted only by the bootstrap listener; this listener authenticates the caller by its SVID")
 	}
-	caller := FromContext(ctx).ID
+	caller := authz.FromContext(ctx).ID
 	if caller.Kind == "" {
 		return nil, refusal.New(refusal.Precondition, "the caller has no SVID to renew; enroll with a token at the bootstrap listener")
 	}
@@ -103,7 +104,7 @@ func (r *renewals) IssueSvid(ctx context.Context, req *donav1.IssueSvidRequest) 
 	if err != nil {
 		return nil, err
 	}
-	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem, Current: FromContext(ctx).Leaf})
+	s, err := issuer.Renew(ctx, caller, identity.Request{Service: req.Service, Path: req.Path, CSR: req.CsrPem, Current: authz.FromContext(ctx).Leaf})
 	if err != nil {
 		return nil, err
 	}

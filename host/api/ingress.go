@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -32,7 +34,7 @@ func (s *ControlPlane) SetIngress(ctx context.Context, req *donav1.SetIngressReq
 // WatchIngress streams the rules of the services that the caller may watch.
 func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream donav1.ControlPlane_WatchIngressServer) error {
 	ctx := stream.Context()
-	caller := cmp.Or(req.CallerService, FromContext(ctx).Service())
+	caller := cmp.Or(req.CallerService, authz.FromContext(ctx).Service())
 	if caller != "" {
 		if err := refusal.Check("caller_service", limits.Service(caller)); err != nil {
 			return err
@@ -41,12 +43,12 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 	if err := refusal.Check("caller_region", limits.OptionalName(req.CallerRegion)); err != nil {
 		return err
 	}
-	if err := FromContext(ctx).CheckName(identity.Service, "caller_service", caller); err != nil {
+	if err := authz.FromContext(ctx).CheckName(identity.Service, "caller_service", caller); err != nil {
 		return err
 	}
 	feed := s.ingress.join(s.Store, s.Plane)
 	defer func() {
-		if errors.Is(context.Cause(ctx), ErrStoreDown) {
+		if errors.Is(context.Cause(ctx), admission.ErrStoreDown) {
 			time.AfterFunc(ingressKept, s.ingress.leave)
 		} else {
 			s.ingress.leave()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -74,7 +75,7 @@ func (s *insightsServer) matchingServices(ctx context.Context, req *donav1.ListS
 	})
 	query := strings.ToLower(strings.TrimSpace(req.Query))
 	slices.Sort(names)
-	return slices.DeleteFunc(names, func(name string) bool { return !FromContext(ctx).CanSee(name) || !strings.Contains(name, query) }), err
+	return slices.DeleteFunc(names, func(name string) bool { return !authz.FromContext(ctx).CanSee(name) || !strings.Contains(name, query) }), err
 }
 
 func (s *insightsServer) summary(tx store.ReadTx, name string, wall time.Time) (*donav1.ServiceSummary, error) {

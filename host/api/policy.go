@@ -2,12 +2,15 @@ package api
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -17,17 +20,17 @@ import (
 type Role string
 
 const (
-	Anyone   Role = "anyone"   // any authenticated caller
-	Workload Role = "workload" // an application: svc/<service>
-	Worker   Role = "worker"   // an egress worker: <environment>/worker/<id>
-	Checker  Role = "checker"  // a checker outside the hosts: <environment>/checker/<id>
-	Admin    Role = "admin"    // an operator: admin/<name>
-	Host     Role = "host"     // another host: host/<id>
-	Viewer   Role = "viewer"   // a read-only operator
-	Deployer Role = "deployer" // an operator of named services
+	Anyone   = Role(authz.Anyone)   // any authenticated caller
+	Workload = Role(authz.Workload) // an application: svc/<service>
+	Worker   = Role(authz.Worker)   // an egress worker: <environment>/worker/<id>
+	Checker  = Role(authz.Checker)  // a checker outside the hosts: <environment>/checker/<id>
+	Admin    = Role(authz.Admin)    // an operator: admin/<name>
+	Host     = Role(authz.Host)     // another host: host/<id>
+	Viewer   = Role(authz.Viewer)   // a read-only operator
+	Deployer = Role(authz.Deployer) // an operator of named services
 
-	Evaluator  Role = "evaluator"  // an OFREP client of named services
-	Controller Role = "controller" // syncs endpoints from another registry: controller/<name>
+	Evaluator  = Role(authz.Evaluator)  // an OFREP client of named services
+	Controller = Role(authz.Controller) // syncs endpoints from another registry: controller/<name>
 )
 
 // Rule specifies the roles that may call an RPC, and the limits of their calls.
@@ -46,38 +49,40 @@ type Rule struct {
 type Class int
 
 const (
-	Outcomes Class = iota - 1 // every second call is shed from 80%, and all from 90%
-	Ordinary                  // streams are shed from 80%, unary calls from 90%
-	Control                   // shed from 95%: operator calls and audit records
-	Vital                     // never shed: heartbeats and liveness checks
+	Outcomes = Class(admission.Outcomes) // every second call is shed from 80%, and all from 90%
+	Ordinary = Class(admission.Ordinary) // streams are shed from 80%, unary calls from 90%
+	Control  = Class(admission.Control)  // shed from 95%: operator calls and audit records
+	Vital    = Class(admission.Vital)    // never shed: heartbeats and liveness checks
 )
-
-// DefaultTimeout applies to a unary call whose rule has no Cap.
-const DefaultTimeout = 10 * time.Second
 
 // Deadline returns the timeout of a unary call.
-func (r Rule) Deadline() time.Duration { return cmp.Or(r.Cap, DefaultTimeout) }
+func (r Rule) Deadline() time.Duration { return cmp.Or(r.Cap, admission.DefaultTimeout) }
 
-// Message size limits.
+// ruleFor reads Policy on every call, so that a program can add rules for its own services.
+// The zero rule of an unknown method allows no role.
+func ruleFor(method string, c *authz.Caller) admission.Rule {
+	r := Policy[method]
+	if method == admission.OFREPMethod {
+		r = ofrepRule
+	}
+	return admission.Rule{
+		Allowed: r.allows(c), AnyRole: slices.Contains(r.Roles, Anyone), DevOnly: r.DevOnly,
+		MaxBytes: r.MaxBytes, Rate: r.Rate, Burst: r.Burst, Timeout: r.Deadline(), Class: admission.Class(r.Class),
+	}
+}
+
+func (r Rule) allows(c *authz.Caller) bool {
+	return slices.ContainsFunc(r.Roles, func(role Role) bool { return c.HasRole(authz.Role(role)) })
+}
+
+// ofrepRule is not in Policy, which lists only gRPC methods.
+var ofrepRule = Rule{Roles: []Role{Evaluator, Workload, Deployer, Admin}, MaxBytes: 64 << 10, Rate: 10_000, Burst: 20_000}
+
 const (
-	SmallMessage    = 256 << 10 // the default
-	LargestMessage  = 4 << 20
-	IdentityMessage = 64 << 10
-	reportMessage   = 1 << 20
-	listMessage     = 1<<20 + 64<<10 // a proxy list or pool configuration, plus the other fields
+	smallMessage  = admission.SmallMessage
+	reportMessage = 1 << 20
+	listMessage   = 1<<20 + 64<<10 // a proxy list or pool configuration, plus the other fields
 )
-
-// The xDS methods are spelled out to avoid importing Envoy's packages.
-const (
-	ADSMethod = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources"
-	LRSMethod = "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats"
-)
-
-// OFREPMethod stands for both OFREP routes in metrics and rate limits.
-const OFREPMethod = "/ofrep/v1/evaluate/flags"
-
-// OFREPRule is not in Policy, which lists only gRPC methods.
-var OFREPRule = Rule{Roles: []Role{Evaluator, Workload, Deployer, Admin}, MaxBytes: 64 << 10, Rate: 10_000, Burst: 20_000}
 
 var (
 	admins    = []Role{Admin}
@@ -86,9 +91,9 @@ var (
 	workers   = []Role{Worker}
 )
 
-// admin is the rule of an operator RPC. Deployers are also subject to [Caller.Authorize].
+// admin is the rule of an operator RPC. Deployers are also subject to [authz.Caller.Authorize].
 func admin(also ...Role) Rule {
-	return Rule{Roles: append([]Role{Admin}, also...), MaxBytes: SmallMessage, Rate: 100, Burst: 400, Class: Control}
+	return Rule{Roles: append([]Role{Admin}, also...), MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Control}
 }
 
 // poolDocument is for a request that carries a whole proxy list or pool configuration.
@@ -114,11 +119,11 @@ func serviceFiles(also ...Role) Rule {
 
 // workerSession is for a call that a worker needs to stay in service.
 func workerSession(rate float64, burst int) Rule {
-	return Rule{Roles: workers, Object: "worker_id", MaxBytes: SmallMessage, Rate: rate, Burst: burst, Class: Vital}
+	return Rule{Roles: workers, Object: "worker_id", MaxBytes: smallMessage, Rate: rate, Burst: burst, Class: Vital}
 }
 
 func liveness() Rule {
-	return Rule{Roles: []Role{Anyone}, MaxBytes: SmallMessage, Rate: 100, Burst: 400, Class: Vital}
+	return Rule{Roles: []Role{Anyone}, MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Vital}
 }
 
 func devOnly() Rule {
@@ -143,19 +148,19 @@ func storeScan() Rule {
 }
 
 // Policy maps each full gRPC method name to its rule. A method without a rule is denied.
-// A test in package api compares this table with the registered services.
+// A test compares this table with the registered services.
 var Policy = map[string]Rule{
-	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: SmallMessage, Rate: 500, Burst: 2000, Class: Vital},
-	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
-	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: LargestMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
-	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
-	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: SmallMessage, Rate: 2000, Burst: 4000},
+	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 500, Burst: 2000, Class: Vital},
+	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: admission.LargestMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
+	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
+	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
-	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
-	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000, Class: Control},
+	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
+	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
 
-	ADSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
-	LRSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: SmallMessage, Rate: 2000, Burst: 10_000},
+	admission.ADSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	admission.LRSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 
 	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
@@ -177,8 +182,8 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(Deployer),
 	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(Viewer, Deployer),
 
-	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
-	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: SmallMessage, Rate: 100, Burst: 400},
+	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
+	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	controlplanev1.CheckerControlPlane_ReportObservations_FullMethodName: {Roles: checkers, Object: "checker_id", MaxBytes: reportMessage, Rate: 2000, Burst: 4000},
 
 	controlplanev1.WorkerControlPlane_RegisterWorker_FullMethodName:      workerSession(10, 40),
@@ -197,7 +202,7 @@ var Policy = map[string]Rule{
 	controlplanev1.PoolAdmin_ListWorkers_FullMethodName:        admin(Viewer),
 	controlplanev1.PoolAdmin_UpdateProxy_FullMethodName:        admin(),
 	controlplanev1.PoolAdmin_BeginDrain_FullMethodName:         admin(),
-	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: SmallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
+	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
 	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),
 
 	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(Viewer),
@@ -208,7 +213,7 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_AdoptStore_FullMethodName:     admin(),
 	donav1.HostAdmin_ReleaseStore_FullMethodName:   admin(),
 	donav1.HostAdmin_PruneAudit_FullMethodName:     storeScan(),
-	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: SmallMessage, Rate: 1000, Burst: 4000},
+	donav1.HostAdmin_ReadAuditFile_FullMethodName:  {Roles: []Role{Admin, Host}, MaxBytes: smallMessage, Rate: 1000, Burst: 4000},
 	donav1.HostAdmin_CheckStore_FullMethodName:     storeScan(),
 	donav1.HostAdmin_BackupStore_FullMethodName:    storeScan(),
 	donav1.HostAdmin_CreateToken_FullMethodName:    admin(),
@@ -238,7 +243,7 @@ var Policy = map[string]Rule{
 
 	// All instances of a service share one identity. With one-hour SVIDs, 10,000 instances
 	// renew 5.6 times per second, and the burst allows for those that start together.
-	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: IdentityMessage, Rate: 10, Burst: 600, Class: Control},
+	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: admission.IdentityMessage, Rate: 10, Burst: 600, Class: Control},
 
 	grpc_health_v1.Health_Check_FullMethodName: liveness(),
 	grpc_health_v1.Health_Watch_FullMethodName: liveness(),

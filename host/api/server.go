@@ -24,7 +24,10 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/internal/cluster"
+	"github.com/dodona-project/dodona/host/internal/httpapi"
 	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/snapshot"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -64,7 +67,7 @@ type Edge struct {
 	GRPC *grpc.Server
 	HTTP http.Handler // the operator RPCs, at /<service>/<method>
 
-	web *Handler
+	web *httpapi.Handler
 }
 
 // New returns the gRPC server of a new [Edge].
@@ -82,11 +85,12 @@ func NewEdge(o Options) (*Edge, error) {
 		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
 	tokens := access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
-	guard, err := newGuard(guardOptions{
+	guard, err := admission.New(admission.Options{
 		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,
 		Roles: o.Roles, Revocations: o.Revocations, Reauthorise: o.Reauthorise, Tokens: tokens,
-		Policy: Policy, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor, Environment: o.Environment, Published: o.Published,
-		Caps: o.Caps, Bounds: o.Bounds, SendTimeout: o.SendTimeout, Memory: o.Memory,
+		Policy: ruleFor, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor,
+		Environment: o.Environment, Published: admission.Environment(o.Published),
+		Caps: admission.Caps(o.Caps), Bounds: admission.Bounds(o.Bounds), SendTimeout: o.SendTimeout, Memory: o.Memory,
 		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,
 	})
 	if err != nil {
@@ -97,7 +101,7 @@ func NewEdge(o Options) (*Edge, error) {
 		options = append(options, grpc.StatsHandler(o.Calls))
 	}
 	server := grpc.NewServer(append(options, o.Interceptors...)...)
-	web := newHandler(guard, o.Calls)
+	web := httpapi.New(guard, o.Calls)
 	both := bothTransports{server, web}
 	if o.ControlPlane != nil {
 		donav1.RegisterControlPlaneServer(both, o.ControlPlane)
@@ -133,14 +137,14 @@ func (e *Edge) AdmitREST(r *http.Request, method, tokenActor string, call func(c
 	return e.web.AdmitREST(r, method, tokenActor, call)
 }
 
-// OFREP returns the handler for remote flag evaluation; see [Handler.OFREP].
+// OFREP returns the handler for remote flag evaluation; see [httpapi.Handler.OFREP].
 func (e *Edge) OFREP(flags *ofrep.Evaluator, sameOrigin func(http.HandlerFunc) http.HandlerFunc) http.HandlerFunc {
 	return e.web.OFREP(flags, sameOrigin)
 }
 
 type bothTransports struct {
 	grpc *grpc.Server
-	http *Handler
+	http *httpapi.Handler
 }
 
 func (b bothTransports) RegisterService(desc *grpc.ServiceDesc, service any) {
@@ -149,4 +153,4 @@ func (b bothTransports) RegisterService(desc *grpc.ServiceDesc, service any) {
 }
 
 // actor returns the caller's name for audit entries.
-func actor(ctx context.Context) string { return FromContext(ctx).Actor }
+func actor(ctx context.Context) string { return authz.FromContext(ctx).Actor }

@@ -10,6 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -130,10 +131,10 @@ func (k *sharings) get(name string) (shared *donav1.SharedService, known bool) {
 // watches on behalf of its own service; of anyone else, the request says on whose.
 func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRequest) (_ context.Context, leave func(), err error) {
 	behalf := req.CallerService
-	if own := FromContext(ctx).Service(); own != "" && behalf == "" {
+	if own := authz.FromContext(ctx).Service(); own != "" && behalf == "" {
 		behalf = own
 	}
-	if err := FromContext(ctx).CheckName(identity.Service, "caller_service", behalf); err != nil {
+	if err := authz.FromContext(ctx).CheckName(identity.Service, "caller_service", behalf); err != nil {
 		return nil, nil, err
 	}
 	ctx, end := context.WithCancelCause(ctx)

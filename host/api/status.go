@@ -9,6 +9,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -152,7 +153,7 @@ func (s *ControlPlane) WatchStatus(req *donav1.GetStatusRequest, stream donav1.C
 func (s *ControlPlane) ListServices(ctx context.Context, _ *donav1.ListServicesRequest) (reply *donav1.ListServicesReply, err error) {
 	err = s.Store.View(ctx, func(tx store.ReadTx) error {
 		services, err := s.Plane.Services(tx)
-		services = slices.DeleteFunc(services, func(name string) bool { return !FromContext(ctx).CanSee(name) })
+		services = slices.DeleteFunc(services, func(name string) bool { return !authz.FromContext(ctx).CanSee(name) })
 		reply = &donav1.ListServicesReply{Services: services}
 		return err
 	})

@@ -13,6 +13,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/fsck"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -100,7 +101,7 @@ func (s *HostAdmin) CheckStore(ctx context.Context, _ *donav1.CheckStoreRequest)
 		r.Problems, reply.Warnings = append(r.Problems, f.Problems...), f.Warnings
 	}
 	for _, p := range r.Problems[:min(len(r.Problems), fsck.MaxProblems)] {
-		reply.Problems = append(reply.Problems, Truncate(p))
+		reply.Problems = append(reply.Problems, rpcstatus.Truncate(p))
 	}
 	return reply, nil
 }

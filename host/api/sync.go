@@ -8,6 +8,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -49,7 +50,7 @@ func checkSource(ctx context.Context, source, service string) error {
 	if err := refusal.Check("source", limits.Name(source)); err != nil {
 		return err
 	}
-	return FromContext(ctx).CheckName(identity.Controller, "source", source)
+	return authz.FromContext(ctx).CheckName(identity.Controller, "source", source)
 }
 
 func checkChanges(req *donav1.SyncEndpointsRequest) error {

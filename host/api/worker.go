@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 )
@@ -247,7 +248,7 @@ func (s *WorkerControlPlane) AcknowledgeDrain(ctx context.Context, req *controlp
 }
 
 func ownWorker(ctx context.Context, id string) error {
-	return FromContext(ctx).CheckName(identity.Worker, "worker_id", id)
+	return authz.FromContext(ctx).CheckName(identity.Worker, "worker_id", id)
 }
 
 func checkSession(worker, session string) error {

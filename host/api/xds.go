@@ -19,6 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/internal/xds"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -84,7 +86,7 @@ func checkNode(ctx context.Context, node *corev3.Node) error {
 		return refusal.Field("node", "is required in the first request")
 	}
 	if node.Cluster != "" {
-		if err := FromContext(ctx).CheckName(identity.Service, "node.cluster", node.Cluster); err != nil {
+		if err := authz.FromContext(ctx).CheckName(identity.Service, "node.cluster", node.Cluster); err != nil {
 			return err
 		}
 	}
@@ -93,7 +95,7 @@ func checkNode(ctx context.Context, node *corev3.Node) error {
 
 func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) error {
 	first := &discoveryv3.DiscoveryRequest{}
-	if err := Receive(ctx, stream.RecvMsg, first); err != nil {
+	if err := admission.Receive(ctx, stream.RecvMsg, first); err != nil {
 		return err
 	}
 	if err := checkNode(ctx, first.Node); err != nil {
@@ -109,7 +111,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 			// A store outage must not stop routing. AuditXDSCallers retries.
 			_ = s.Plane.RecordXDSCallers(ctx, map[string][]string{c.Service: {c.Actor}})
 		},
-		Revoked: func() bool { return errors.Is(context.Cause(ctx), ErrRevoked) },
+		Revoked: func() bool { return errors.Is(context.Cause(ctx), admission.ErrRevoked) },
 	}, first)
 }
 
@@ -148,7 +150,7 @@ func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigR
 // serveLRS counts load reports like the calls in ReportStats, under the same sharing rules.
 func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) error {
 	req := &loadv3.LoadStatsRequest{}
-	if err := Receive(ctx, stream.RecvMsg, req); err != nil {
+	if err := admission.Receive(ctx, stream.RecvMsg, req); err != nil {
 		return err
 	}
 	if err := checkNode(ctx, req.Node); err != nil {
@@ -159,7 +161,7 @@ func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) e
 	}
 	pace := rate.NewLimiter(loadReportRate, loadReportRate)
 	for first := true; ; first = false {
-		if err := Receive(ctx, stream.RecvMsg, req); err != nil {
+		if err := admission.Receive(ctx, stream.RecvMsg, req); err != nil {
 			return err
 		}
 		for calls := range slices.Chunk(xds.Outcomes(req.ClusterStats, s.Wall(), first), limits.StatsItems) {

@@ -1,6 +1,6 @@
 // Package refusal is the one error type with which the host's packages say no
 // to a request: what kind of no, which field, what is allowed and what to do.
-// host/api turns it into a transport status; no other package knows transport
+// Package rpcstatus converts it to a gRPC status; only the API layer uses gRPC
 // codes. An error that is not a refusal is a fault of the host.
 package refusal
 

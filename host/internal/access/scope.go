@@ -1,5 +1,5 @@
 // Package access holds the two sources of roles besides Dodona's own SPIFFE ID
-// paths: API tokens and the mapping of SPIFFE IDs to roles. Package api enforces them.
+// paths: API tokens and the mapping of SPIFFE IDs to roles. Package admission enforces them.
 package access
 
 import (

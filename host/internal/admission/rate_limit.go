@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 )
 
 // rateLimiters keeps a token bucket for each method and actor.
@@ -41,5 +43,5 @@ func (l *rateLimiters) take(method, actor string, rule Rule) time.Duration {
 }
 
 func rateLimitError(rule Rule, wait time.Duration) error {
-	return Exhausted(fmt.Sprintf("rate limit exceeded: %g calls per second with a burst of %d", rule.Rate, rule.Burst), "", wait)
+	return rpcstatus.Exhausted(fmt.Sprintf("rate limit exceeded: %g calls per second with a burst of %d", rule.Rate, rule.Burst), "", wait)
 }

@@ -1,4 +1,7 @@
-package api
+// Package httpapi serves the host's API over HTTP: the operator RPCs, OFREP, and access
+// control for the metrics and /v1 routes. Every request goes through an [admission.Guard].
+// Package api creates the [Handler] and registers the same services as on its gRPC server.
+package httpapi
 
 import (
 	"bytes"
@@ -21,6 +24,8 @@ import (
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -33,14 +38,14 @@ const (
 // Handler serves the operator RPCs at /<service>/<method>, with the Connect, gRPC and
 // gRPC-Web protocols. Register all services before the first request.
 type Handler struct {
-	guard   *Guard
+	guard   *admission.Guard
 	traces  stats.Handler
 	errors  *connect.ErrorWriter
 	methods map[string]*methodHandler
 }
 
-// newHandler returns a handler without services. traces may be nil.
-func newHandler(guard *Guard, traces stats.Handler) *Handler {
+// New returns a handler without services. traces may be nil.
+func New(guard *admission.Guard, traces stats.Handler) *Handler {
 	return &Handler{guard: guard, traces: traces, errors: connect.NewErrorWriter(), methods: map[string]*methodHandler{}}
 }
 
@@ -55,7 +60,7 @@ type methodHandler struct {
 
 // callState carries a request's state through the Connect handler.
 type callState struct {
-	client  Client
+	client  admission.Client
 	header  http.Header
 	control *http.ResponseController
 }
@@ -66,7 +71,7 @@ type callStateKey struct{}
 func (h *Handler) RegisterService(desc *grpc.ServiceDesc, service any) {
 	add := func(name string, unary grpc.MethodHandler, stream grpc.StreamHandler) {
 		m := &methodHandler{Handler: h, name: "/" + desc.ServiceName + "/" + name, service: service, unary: unary, stream: stream}
-		if admin := (Caller{Roles: adminRole}); !admin.HasRole(h.guard.Rule(m.name).Roles...) {
+		if !h.guard.Rule(m.name, &authz.Caller{Roles: adminRole}).Allowed {
 			return
 		}
 		options := connect.WithHandlerOptions(
@@ -104,13 +109,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.fail(w, r, 0, h.guard.Reject(m.name, err))
 		return
 	}
-	body, code, err := m.readBody(w, r)
+	rule := h.guard.Rule(m.name, c.Caller)
+	body, code, err := readBody(w, r, min(rule.MaxBytes, h.guard.MaxMessageBytes()))
 	if err != nil {
 		h.fail(w, r, code, h.guard.Reject(m.name, err))
 		return
 	}
 	call := &callState{client: c, header: r.Header, control: http.NewResponseController(w)}
-	deadline := time.Now().Add(m.guard.Rule(m.name).Deadline() + h.guard.SendTimeout())
+	deadline := time.Now().Add(rule.Timeout + h.guard.SendTimeout())
 	if m.stream != nil {
 		call.client.Invalidated, deadline = h.guard.WatchCredential(r), time.Time{}
 	}
@@ -137,8 +143,7 @@ func enveloped(r *http.Request) bool {
 }
 
 // readBody returns the body, or an error with its HTTP status.
-func (m *methodHandler) readBody(w http.ResponseWriter, r *http.Request) (body []byte, code int, err error) {
-	maximum := min(m.guard.Rule(m.name).MaxBytes, m.guard.MaxMessageBytes())
+func readBody(w http.ResponseWriter, r *http.Request, maximum int) (body []byte, code int, err error) {
 	limit := int64(maximum)
 	switch media := mediaType(r); {
 	case r.Method != http.MethodPost:

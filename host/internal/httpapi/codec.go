@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -26,7 +27,7 @@ type rawRequest struct {
 func (r *rawRequest) decode(message any) error {
 	m := message.(proto.Message)
 	if !r.json {
-		return ParseError(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(r.data, m))
+		return rpcstatus.ParseError(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(r.data, m))
 	}
 	data := bytes.TrimPrefix(r.data, []byte("\uFEFF"))
 	switch {

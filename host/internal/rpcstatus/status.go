@@ -1,4 +1,6 @@
-package api
+// Package rpcstatus converts the host's errors to gRPC statuses, and decides which of
+// their details a client sees. Packages admission and httpapi call it for every RPC.
+package rpcstatus
 
 import (
 	"context"

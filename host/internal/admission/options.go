@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"cmp"
@@ -14,11 +14,12 @@ import (
 	"google.golang.org/grpc/encoding"
 
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/internal/cluster"
 )
 
-// guardOptions configures a [Guard]. Fields without a comment are documented in api.Options.
-type guardOptions struct {
+// Options configures a [Guard]. Fields without a comment are documented in api.Options.
+type Options struct {
 	Dev, Plaintext bool
 	Identity       Identity
 	TrustDomain    spiffeid.TrustDomain
@@ -27,8 +28,8 @@ type guardOptions struct {
 	Reauthorise    time.Duration
 	Tokens         *access.Tokens // verifies API tokens
 
-	Policy          map[string]Rule // by full method name
-	WaitingForStore bool            // reject the methods that need the store
+	Policy          func(method string, c *authz.Caller) Rule // must deny unknown methods
+	WaitingForStore bool                                      // reject the methods that need the store
 	Monitor         *cluster.Monitor
 	Environment     string
 	Published       Environment
@@ -80,7 +81,7 @@ type Bounds struct {
 	KeepaliveMinTime time.Duration // minimum interval between a client's pings; 0 = 10 s
 }
 
-func (o *guardOptions) setDefaults() {
+func (o *Options) setDefaults() {
 	o.Reauthorise = cmp.Or(o.Reauthorise, 30*time.Minute)
 	o.SendTimeout = cmp.Or(o.SendTimeout, 10*time.Second)
 	b := &o.Bounds

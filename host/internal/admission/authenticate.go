@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"context"
@@ -14,11 +14,13 @@ import (
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 )
 
 // Client is the result of authentication.
 type Client struct {
-	*Caller
+	*authz.Caller
 	Invalidated context.Context // cancelled with a status when the credential stops being valid; may be nil
 	address     string          // without the port
 }
@@ -30,13 +32,13 @@ var ErrNoCredential = status.Error(codes.Unauthenticated, "an API token or a cli
 var tokenLookups = Rule{Rate: 50, Burst: 500}
 
 var (
-	anonymousRoles  = []Role{Workload, Worker, Checker, Admin}
-	devCaller       = &Caller{Actor: DevActor, Roles: anonymousRoles}
-	plaintextCaller = &Caller{Actor: PlaintextActor, Roles: anonymousRoles}
+	anonymousRoles  = []authz.Role{authz.Workload, authz.Worker, authz.Checker, authz.Admin}
+	devCaller       = &authz.Caller{Actor: authz.DevActor, Roles: anonymousRoles}
+	plaintextCaller = &authz.Caller{Actor: authz.PlaintextActor, Roles: anonymousRoles}
 )
 
 // anonymous returns the caller without a credential, or nil if one is required.
-func (g *Guard) anonymous() *Caller {
+func (g *Guard) anonymous() *authz.Caller {
 	switch {
 	case g.opts.Dev:
 		return devCaller
@@ -88,12 +90,12 @@ func (g *Guard) Authenticate(r *http.Request) (c Client, err error) {
 }
 
 // certificateCaller verifies the chain again, because a connection can outlive it.
-func (g *Guard) certificateCaller(r *http.Request) (*Caller, error) {
+func (g *Guard) certificateCaller(r *http.Request) (*authz.Caller, error) {
 	peer, err := g.conns.verify(r.TLS.PeerCertificates, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	c, err := Resolve(peer, g.opts.TrustDomain, g.opts.Roles)
+	c, err := authz.Resolve(peer, g.opts.TrustDomain, g.opts.Roles)
 	if err != nil {
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	}
@@ -101,7 +103,7 @@ func (g *Guard) certificateCaller(r *http.Request) (*Caller, error) {
 	return c, nil
 }
 
-func (g *Guard) tokenCaller(ctx context.Context, text, address string) (*Caller, error) {
+func (g *Guard) tokenCaller(ctx context.Context, text, address string) (*authz.Caller, error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
 	defer cancel()
 	token, err := g.opts.Tokens.Verify(ctx, text, func() error {
@@ -114,9 +116,9 @@ func (g *Guard) tokenCaller(ctx context.Context, text, address string) (*Caller,
 	case errors.Is(err, access.ErrInvalidToken):
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	case err != nil:
-		return nil, FromError(g.opts.Logger, "verify an API token", err)
+		return nil, rpcstatus.FromError(g.opts.Logger, "verify an API token", err)
 	}
-	return &Caller{Actor: "apitoken:" + token.Name + "/" + token.Id, Roles: []Role{Role(token.Role)}, Scope: token.Services, Token: true}, nil
+	return &authz.Caller{Actor: "apitoken:" + token.Name + "/" + token.Id, Roles: []authz.Role{authz.Role(token.Role)}, Scope: token.Services, Token: true}, nil
 }
 
 // WatchCredential returns a context that is cancelled when the request ends or its
@@ -144,7 +146,7 @@ func (g *Guard) WatchCredential(r *http.Request) context.Context {
 
 // renewingCaller undoes the role mapping. A caller may renew the ID in its certificate,
 // but must not obtain a certificate for the ID that it is mapped to.
-func renewingCaller(c *Caller) (*Caller, error) {
+func renewingCaller(c *authz.Caller) (*authz.Caller, error) {
 	if !c.Mapped {
 		return c, nil
 	}
@@ -152,7 +154,7 @@ func renewingCaller(c *Caller) (*Caller, error) {
 	if err != nil {
 		return nil, status.Error(codes.PermissionDenied, "this identity comes from another PKI; renew it with its issuer")
 	}
-	own := NewCaller(id)
+	own := authz.NewCaller(id)
 	own.Leaf = c.Leaf
 	return own, nil
 }

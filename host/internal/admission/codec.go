@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"sync"
@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 )
 
 // requestCodec decodes gRPC requests. It discards unknown fields, so that they are never
@@ -57,5 +59,5 @@ func (r decodeResult) check(maxBytes int) error {
 	if r.bytes > maxBytes {
 		return status.Errorf(codes.ResourceExhausted, "the message is too large: %d bytes, maximum %d", r.bytes, maxBytes)
 	}
-	return ParseError(r.err)
+	return rpcstatus.ParseError(r.err)
 }

@@ -1,10 +1,11 @@
-package api
+package admission
 
 import (
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -67,5 +68,5 @@ func requestClass(rule Rule, req any) Class {
 }
 
 func sheddingError() error {
-	return Exhausted("this host is low on memory and is shedding load; try another host or retry later", "memory", 5*time.Second)
+	return rpcstatus.Exhausted("this host is low on memory and is shedding load; try another host or retry later", "memory", 5*time.Second)
 }

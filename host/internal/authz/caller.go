@@ -1,4 +1,7 @@
-package api
+// Package authz defines callers, their roles, and the services that they may act on.
+// Package admission creates a [Caller] from each credential. The transports and the
+// handlers in package api call its methods to authorize a request.
+package authz
 
 import (
 	"context"
@@ -11,6 +14,22 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/refusal"
+)
+
+// Role is granted by a caller's credential. Package api documents each one.
+type Role string
+
+const (
+	Anyone     Role = "anyone" // implied for every caller
+	Workload   Role = "workload"
+	Worker     Role = "worker"
+	Checker    Role = "checker"
+	Host       Role = "host"
+	Controller Role = "controller"
+	Admin      Role = access.Admin
+	Viewer     Role = access.Viewer
+	Deployer   Role = access.Deployer
+	Evaluator  Role = access.Evaluator
 )
 
 // Caller is an authenticated client. All calls on a connection share one, so it must not
@@ -62,7 +81,7 @@ func Resolve(peer spiffeid.ID, domain spiffeid.TrustDomain, roles *access.Mappin
 	return NewCaller(id), nil
 }
 
-// HasRole reports whether the caller has one of the roles. Every caller has [Anyone].
+// HasRole reports whether the caller has one of the roles.
 func (c *Caller) HasRole(roles ...Role) bool {
 	return slices.Contains(roles, Anyone) || slices.ContainsFunc(c.Roles, func(r Role) bool { return slices.Contains(roles, r) })
 }

@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/snapshot"
 )
 
@@ -45,7 +46,7 @@ func (g *Guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 		if err := received.check(maxBytes); err != nil {
 			return err
 		}
-		if err := FromContext(ctx).Authorize(req); err != nil {
+		if err := authz.FromContext(ctx).Authorize(req); err != nil {
 			return err
 		}
 		resp, err = handler(ctx, req)
@@ -78,7 +79,7 @@ func (g *Guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInf
 type guardedStream struct {
 	grpc.ServerStream
 	ctx         context.Context
-	caller      *Caller
+	caller      *authz.Caller
 	maxBytes    int
 	codec       requestCodec
 	sendTimeout time.Duration

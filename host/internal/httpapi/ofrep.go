@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/access"
+	"github.com/dodona-project/dodona/host/internal/admission"
 	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -66,9 +67,9 @@ func (h *Handler) OFREP(flags *ofrep.Evaluator, sameOrigin func(http.HandlerFunc
 func (h *Handler) evaluate(r *http.Request, flags *ofrep.Evaluator) (resp ofrep.Response, err error) {
 	c, err := h.guard.Authenticate(r)
 	if err != nil {
-		return resp, h.guard.Reject(OFREPMethod, err)
+		return resp, h.guard.Reject(admission.OFREPMethod, err)
 	}
-	err = h.guard.Serve(r.Context(), c, OFREPMethod, false, nil, func(ctx context.Context, maxBytes int) error {
+	err = h.guard.Serve(r.Context(), c, admission.OFREPMethod, false, nil, func(ctx context.Context, maxBytes int) error {
 		name := r.PathValue("service")
 		if err := cmp.Or(refusal.Check("service", limits.Service(name)), c.CheckName(identity.Service, "service", name)); err != nil {
 			return err

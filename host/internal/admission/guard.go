@@ -1,4 +1,10 @@
-package api
+// Package admission decides whether the host serves a connection or a call. It terminates
+// TLS, authenticates callers, enforces each method's [Rule], and applies connection, rate
+// and memory limits.
+//
+// Package api installs a [Guard] in its gRPC server with [Guard.ServerOptions]. Package
+// httpapi calls [Guard.Authenticate]. Both transports then go through [Guard.Serve].
+package admission
 
 import (
 	"cmp"
@@ -7,7 +13,6 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +23,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/refusal"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -26,7 +33,7 @@ import (
 // Guard admits calls from all transports, with shared limits and metrics. It is safe for
 // concurrent use.
 type Guard struct {
-	opts     guardOptions
+	opts     Options
 	limiters *rateLimiters
 	lookups  *rateLimiters // separate, so that unauthenticated callers cannot evict the others
 	metrics  *metrics
@@ -35,8 +42,8 @@ type Guard struct {
 	conns    *connGate
 }
 
-// newGuard returns a guard and registers its metrics.
-func newGuard(o guardOptions) (*Guard, error) {
+// New returns a guard and registers its metrics.
+func New(o Options) (*Guard, error) {
 	o.setDefaults()
 	m, err := newMetrics(o.Registerer)
 	if err != nil {
@@ -48,13 +55,8 @@ func newGuard(o guardOptions) (*Guard, error) {
 	}, nil
 }
 
-// Rule returns a method's rule. The rule of an unknown method allows no role.
-func (g *Guard) Rule(method string) Rule {
-	if method == OFREPMethod {
-		return OFREPRule
-	}
-	return g.opts.Policy[method]
-}
+// Rule returns a method's rule for a caller.
+func (g *Guard) Rule(method string, c *authz.Caller) Rule { return g.opts.Policy(method, c) }
 
 // MaxMessageBytes returns the size limit that applies to a request in addition to its rule's.
 func (g *Guard) MaxMessageBytes() int { return g.opts.Bounds.MessageBytes }
@@ -65,7 +67,7 @@ func (g *Guard) SendTimeout() time.Duration { return g.opts.SendTimeout }
 // Serve runs one call of an authenticated client: authorization by role, load
 // shedding, rate and concurrency limits, deadline, panic recovery, error mapping and
 // metrics. req is nil if it is not decoded yet. The transport must pass every decoded
-// request to [Caller.Authorize].
+// request to [authz.Caller.Authorize].
 func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool, req any, run func(ctx context.Context, maxBytes int) error) (err error) {
 	begin := time.Now()
 	defer func() { g.metrics.observe(method, err, time.Since(begin)) }()
@@ -75,7 +77,7 @@ func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool,
 			return err
 		}
 	}
-	rule := g.Rule(method)
+	rule := g.Rule(method, c.Caller)
 	if err := g.admit(ctx, c, method, &rule, stream, req); err != nil {
 		return err
 	}
@@ -86,11 +88,11 @@ func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool,
 		}
 		defer g.conns.release(key, 0, 1)
 	}
-	ctx = NewContext(ctx, c.Caller)
+	ctx = authz.NewContext(ctx, c.Caller)
 	if !stream {
-		ctx, cancel := context.WithTimeout(ctx, rule.Deadline())
+		ctx, cancel := context.WithTimeout(ctx, rule.Timeout)
 		defer cancel()
-		return FromError(g.opts.Logger, method, run(ctx, rule.MaxBytes))
+		return rpcstatus.FromError(g.opts.Logger, method, run(ctx, rule.MaxBytes))
 	}
 	if invalidated := c.Invalidated; invalidated != nil {
 		var cancel context.CancelCauseFunc
@@ -107,7 +109,7 @@ func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool,
 	if cause := context.Cause(ctx); err != nil && (credentialInvalid(ctx) || status.Code(cause) == codes.Unavailable || errors.Is(cause, errMaxStreamAge)) {
 		err = cause
 	}
-	return FromError(g.opts.Logger, method, err)
+	return rpcstatus.FromError(g.opts.Logger, method, err)
 }
 
 // Reject counts a call that a transport rejected before Serve, and returns err.
@@ -117,20 +119,20 @@ func (g *Guard) Reject(method string, err error) error {
 }
 
 func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, stream bool, req any) error {
-	if rule.DevOnly && !g.opts.Dev || !c.HasRole(rule.Roles...) {
+	if rule.DevOnly && !g.opts.Dev || !rule.Allowed {
 		return status.Error(codes.PermissionDenied, "this identity may not call this method")
 	}
 	if g.opts.WaitingForStore && needsStore(method) {
 		return status.Error(codes.Unavailable, "this host is waiting for its store (see its log or status); try another host or retry later")
 	}
 	if sendsConfig(method) && g.opts.Monitor.Held() {
-		return FromError(g.opts.Logger, method, errHeld)
+		return rpcstatus.FromError(g.opts.Logger, method, errHeld)
 	}
 	if err := g.requireSecureTransport(method, c.address); err != nil {
 		return err
 	}
 	if err := g.checkEnvironment(ctx, c.Caller, rule); err != nil {
-		return FromError(g.opts.Logger, method, err)
+		return rpcstatus.FromError(g.opts.Logger, method, err)
 	}
 	if !g.shedder.allows(requestClass(*rule, req), stream, time.Now()) {
 		g.metrics.shed.Inc()
@@ -179,8 +181,8 @@ func (g *Guard) requireSecureTransport(method, address string) error {
 
 // checkEnvironment denies workers and checkers from another environment. The published
 // configuration's environment takes precedence over the host's.
-func (g *Guard) checkEnvironment(ctx context.Context, c *Caller, rule *Rule) error {
-	if c.ID.Environment == "" || slices.Contains(rule.Roles, Anyone) {
+func (g *Guard) checkEnvironment(ctx context.Context, c *authz.Caller, rule *Rule) error {
+	if c.ID.Environment == "" || rule.AnyRole {
 		return nil
 	}
 	want := g.opts.Environment

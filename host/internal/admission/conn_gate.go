@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/dodona-project/dodona/host/internal/authz"
 )
 
 // closeDelay lets a peer receive the reason before its connection is closed.
@@ -24,7 +26,7 @@ const closeDelay = time.Second
 type connGate struct {
 	credentials.TransportCredentials // TLS or plaintext
 
-	opts     guardOptions
+	opts     Options
 	metrics  *metrics
 	warnings rate.Sometimes
 
@@ -39,7 +41,7 @@ type peerKey struct{ actor, address string }
 
 type peerCounts struct{ connections, calls int }
 
-func newConnGate(o guardOptions, m *metrics) *connGate {
+func newConnGate(o Options, m *metrics) *connGate {
 	g := &connGate{TransportCredentials: insecure.NewCredentials(), opts: o, metrics: m, warnings: rate.Sometimes{Interval: 10 * time.Second},
 		peers: map[peerKey]*peerCounts{}, certified: map[*peerConn]struct{}{}}
 	if o.Revocations != nil {
@@ -67,7 +69,7 @@ func (g *connGate) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		g.releaseConn()
 		return nil, nil, g.reject("handshake", err)
 	}
-	p := &peerConn{AuthInfo: info, gate: g, key: peerKey{DevActor, hostOf(raw.RemoteAddr())}}
+	p := &peerConn{AuthInfo: info, gate: g, key: peerKey{authz.DevActor, hostOf(raw.RemoteAddr())}}
 	if tlsInfo, secure := info.(credentials.TLSInfo); secure {
 		if err := p.setIdentity(tlsInfo.State.PeerCertificates); err != nil { // verified by the handshake
 			g.releaseConn()
@@ -168,7 +170,7 @@ type peerConn struct {
 	credentials.AuthInfo
 	gate   *connGate
 	key    peerKey
-	caller *Caller // nil without TLS, where the guard uses the anonymous caller
+	caller *authz.Caller // nil without TLS, where the guard uses the anonymous caller
 	certs  []*x509.Certificate
 	conn   *countedConn
 
@@ -188,7 +190,7 @@ func (p *peerConn) setIdentity(certs []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	c, err := Resolve(peer, p.gate.opts.TrustDomain, p.gate.opts.Roles)
+	c, err := authz.Resolve(peer, p.gate.opts.TrustDomain, p.gate.opts.Roles)
 	if err != nil {
 		return err
 	}

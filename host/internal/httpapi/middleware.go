@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"context"
@@ -8,10 +8,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/admission"
+	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/pool/rest"
 )
 
-var adminRole = []Role{Admin}
+var adminRole = []authz.Role{authz.Admin}
 
 // ProtectMetrics admits only admins and viewers, because metrics describe every
 // service. Load shedding does not apply.
@@ -24,7 +27,7 @@ func (h *Handler) ProtectMetrics(next http.Handler) http.Handler {
 			http.Error(w, status.Convert(err).Message(), http.StatusUnauthorized)
 		case err != nil:
 			http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
-		case !c.HasRole(Admin, Viewer):
+		case !c.HasRole(authz.Admin, authz.Viewer):
 			http.Error(w, "only admins and viewers may read metrics; use a viewer token", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
@@ -37,18 +40,18 @@ func (h *Handler) ProtectMetrics(next http.Handler) http.Handler {
 func (h *Handler) AdmitREST(r *http.Request, method, tokenActor string, call func(ctx context.Context, actor string) error) error {
 	c, err := h.guard.Authenticate(r)
 	switch {
-	case err == nil && c.HasRole(Admin):
+	case err == nil && c.HasRole(authz.Admin):
 	case tokenActor != "":
-		c.Caller = &Caller{Actor: tokenActor, Roles: adminRole}
+		c.Caller = &authz.Caller{Actor: tokenActor, Roles: adminRole}
 	case err != nil:
 		return restError(h.guard.Reject(method, err))
-	case !c.HasRole(Admin, Viewer, Deployer):
-		return restError(h.guard.Reject(method, ErrNoCredential))
+	case !c.HasRole(authz.Admin, authz.Viewer, authz.Deployer):
+		return restError(h.guard.Reject(method, admission.ErrNoCredential))
 	}
 	var failed error
 	err = h.guard.Serve(r.Context(), c, method, false, nil, func(ctx context.Context, _ int) error {
 		failed = call(ctx, c.Actor)
-		return FromError(hclog.NewNullLogger(), method, failed) // for the metrics; package rest logs it
+		return rpcstatus.FromError(hclog.NewNullLogger(), method, failed) // for the metrics; package rest logs it
 	})
 	if failed != nil {
 		return failed
@@ -61,5 +64,5 @@ func restError(err error) error {
 	if status.Code(err) == codes.Unauthenticated {
 		return rest.ErrUnauthenticated
 	}
-	return ToRefusal(err)
+	return rpcstatus.ToRefusal(err)
 }

@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"bufio"
@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
+
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 )
 
 // The bootstrap rate limits make guessing tokens impractical, but let a fleet start at once.
@@ -59,7 +61,7 @@ func (b *bootstrapGuard) unary(ctx context.Context, req any, info *grpc.UnarySer
 	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
 	defer cancel()
 	resp, err = handler(ctx, req)
-	return resp, FromError(b.log, info.FullMethod, err)
+	return resp, rpcstatus.FromError(b.log, info.FullMethod, err)
 }
 
 // BootstrapTLS returns credentials that present the host's certificate and request, but do

@@ -1,4 +1,4 @@
-package api
+package admission
 
 import (
 	"crypto/tls"
@@ -10,6 +10,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/host/internal/authz"
 )
 
 // Reasons to reject a call on an open connection, or to cancel its streams.
@@ -23,7 +25,7 @@ var (
 // the trust domain.
 func ServerTLS(id Identity, domain spiffeid.TrustDomain) *tls.Config {
 	return serverTLS(id, func(peer spiffeid.ID) error {
-		_, err := Resolve(peer, domain, nil)
+		_, err := authz.Resolve(peer, domain, nil)
 		return err
 	})
 }
@@ -53,7 +55,7 @@ func serverTLS(id Identity, accept spiffeid.Matcher) *tls.Config {
 
 // accept logs why it rejects a trusted certificate, because a TLS alert carries no text.
 func (g *connGate) accept(peer spiffeid.ID) error {
-	_, err := Resolve(peer, g.opts.TrustDomain, g.opts.Roles)
+	_, err := authz.Resolve(peer, g.opts.TrustDomain, g.opts.Roles)
 	if err != nil {
 		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a client certificate", "error", err) })
 	}
