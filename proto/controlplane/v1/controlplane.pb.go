@@ -30,8 +30,8 @@ type OnUnavailable int32
 const (
 	OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED OnUnavailable = 0 // rejected by receivers
 	OnUnavailable_ON_UNAVAILABLE_FAIL        OnUnavailable = 1 // 503 with Retry-After
-	OnUnavailable_ON_UNAVAILABLE_WAIT        OnUnavailable = 2 // bounded local wait, then FAIL
-	OnUnavailable_ON_UNAVAILABLE_DIRECT      OnUnavailable = 3 // the target policy still applies
+	OnUnavailable_ON_UNAVAILABLE_WAIT        OnUnavailable = 2 // wait up to wait_timeout for a proxy, then FAIL
+	OnUnavailable_ON_UNAVAILABLE_DIRECT      OnUnavailable = 3 // connect without a proxy; the target policy still applies
 )
 
 // Enum value maps for OnUnavailable.
@@ -693,10 +693,10 @@ type DrainTicket_State int32
 
 const (
 	DrainTicket_STATE_UNSPECIFIED    DrainTicket_State = 0
-	DrainTicket_STATE_PENDING        DrainTicket_State = 1
-	DrainTicket_STATE_BOUND          DrainTicket_State = 2
+	DrainTicket_STATE_PENDING        DrainTicket_State = 1 // no snapshot without the proxy has been sent yet
+	DrainTicket_STATE_BOUND          DrainTicket_State = 2 // that snapshot was sent; waiting for the worker to stop using the proxy
 	DrainTicket_STATE_RELEASED       DrainTicket_State = 3
-	DrainTicket_STATE_FORCE_RELEASED DrainTicket_State = 4
+	DrainTicket_STATE_FORCE_RELEASED DrainTicket_State = 4 // released without the worker's confirmation
 )
 
 // Enum value maps for DrainTicket_State.
@@ -4607,13 +4607,14 @@ func (x *BeginDrainRequest) GetReason() string {
 	return ""
 }
 
+// Tracks the release of a proxy by the worker that owns it.
 type DrainTicket struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ProxyId         string                 `protobuf:"bytes,1,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
 	WorkerId        string                 `protobuf:"bytes,2,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
 	AssignmentEpoch uint64                 `protobuf:"varint,3,opt,name=assignment_epoch,json=assignmentEpoch,proto3" json:"assignment_epoch,omitempty"`
 	State           DrainTicket_State      `protobuf:"varint,4,opt,name=state,proto3,enum=controlplane.v1.DrainTicket_State" json:"state,omitempty"`
-	BarrierVersion  uint64                 `protobuf:"varint,5,opt,name=barrier_version,json=barrierVersion,proto3" json:"barrier_version,omitempty"`
+	BarrierVersion  uint64                 `protobuf:"varint,5,opt,name=barrier_version,json=barrierVersion,proto3" json:"barrier_version,omitempty"` // the worker must acknowledge this snapshot, which omits the proxy
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

@@ -80,6 +80,7 @@ func (FlagType) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{0}
 }
 
+// Why a flag or the weights selected a variant.
 type Reason int32
 
 const (
@@ -1499,7 +1500,8 @@ func (x *ConfigSnapshot) GetLastResort() *LastResort {
 	return nil
 }
 
-// What may serve a request that has no eligible endpoint. Residency and quarantine apply.
+// The variants and endpoints that may serve a request that has no eligible endpoint.
+// Residency and quarantine apply.
 //
 // For clients that ignore this message, the host moves the snapshot's weights to another
 // variant, or gives unhealthy and terminating endpoints an lb_weight, while nothing else
@@ -1509,7 +1511,7 @@ type LastResort struct {
 	Variants      []string               `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`    // not in the split but permitted, in order of preference
 	Endpoints     []*LastResortEndpoint  `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`  // of permitted variants, sorted by id
 	Weights       []*VariantWeight       `protobuf:"bytes,3,rep,name=weights,proto3" json:"weights,omitempty"`      // the configured split, if the host moved the weights
-	Canary        string                 `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`        // of a running rollout: the endpoints of stable come before it
+	Canary        string                 `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`        // the canary of a running rollout; stable's endpoints are preferred to it
 	Unchanged     bool                   `protobuf:"varint,5,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // DELTA: keep the current value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1727,7 +1729,7 @@ func (x *Endpoint) GetZone() string {
 type VariantWeight struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Variant string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
-	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; a list sums to 100 or is empty
+	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; the weights of a snapshot add up to 100
 	// The fields below refine the split. They are outside checksum format 1, and a
 	// client that ignores them never gives a canary more than its share.
 	BasisPoints   uint32 `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`       // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
@@ -2926,13 +2928,14 @@ func (x *CallOutcome) GetLastResort() bool {
 	return false
 }
 
+// Records that a flag was evaluated for a unit (targeting key).
 type Exposure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
 	Service       string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	Variant       string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
 	Reason        Reason                 `protobuf:"varint,4,opt,name=reason,proto3,enum=dona.v1.Reason" json:"reason,omitempty"`
-	UnitDigest    []byte                 `protobuf:"bytes,5,opt,name=unit_digest,json=unitDigest,proto3" json:"unit_digest,omitempty"` // never the raw unit
+	UnitDigest    []byte                 `protobuf:"bytes,5,opt,name=unit_digest,json=unitDigest,proto3" json:"unit_digest,omitempty"` // SHA-256 of the unit, which is never sent itself
 	UnixMs        int64                  `protobuf:"varint,6,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,7,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
 	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"` // number of units; 0 = 1. Set it only after an ack with exposure_counts
@@ -3026,6 +3029,7 @@ func (x *Exposure) GetCount() uint32 {
 	return 0
 }
 
+// A data residency decision that a client made.
 type AuditEvent struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3275,10 +3279,10 @@ type StartRolloutRequest struct {
 	Service                 string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	CanaryVariant           string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
 	StableVariant           string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	Steps                   []uint32               `protobuf:"varint,4,rep,packed,name=steps,proto3" json:"steps,omitempty"` // strictly increasing percents, the last is 100
-	StepSeconds             uint32                 `protobuf:"varint,5,opt,name=step_seconds,json=stepSeconds,proto3" json:"step_seconds,omitempty"`
+	Steps                   []uint32               `protobuf:"varint,4,rep,packed,name=steps,proto3" json:"steps,omitempty"`                         // strictly increasing percents, the last is 100
+	StepSeconds             uint32                 `protobuf:"varint,5,opt,name=step_seconds,json=stepSeconds,proto3" json:"step_seconds,omitempty"` // minimum duration of each step
 	MaxErrorPercent         uint32                 `protobuf:"varint,6,opt,name=max_error_percent,json=maxErrorPercent,proto3" json:"max_error_percent,omitempty"`
-	MinRequests             uint32                 `protobuf:"varint,7,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"`
+	MinRequests             uint32                 `protobuf:"varint,7,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"` // canary calls or open streams required before a step can pass
 	Analysis                []*AnalysisQuery       `protobuf:"bytes,8,rep,name=analysis,proto3" json:"analysis,omitempty"`
 	Supersede               bool                   `protobuf:"varint,9,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                               // replace the service's active rollout
 	Retry                   bool                   `protobuf:"varint,10,opt,name=retry,proto3" json:"retry,omitempty"`                                                                      // allow a variant that was rolled back before
@@ -3997,7 +4001,7 @@ type AnalysisResult struct {
 	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
 	HostId         string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                         // the host that evaluated the query
 	Bound          string                 `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`                                         // human-readable threshold
-	HasValue       bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                 // value was measured: percent for the built-in gate, milliseconds for built-in latency
+	HasValue       bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                 // whether value is set; the built-in gates report percent (errors) or milliseconds (latency)
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }

@@ -121,7 +121,7 @@ type ControlPlaneClient interface {
 	//
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
-	// violations, and reports for services with audit_per_batch, are chained immediately.
+	// violations, and reports for services with audit_per_batch, are appended immediately.
 	ReportStats(ctx context.Context, in *StatsBatch, opts ...grpc.CallOption) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
@@ -401,7 +401,7 @@ type ControlPlaneClient interface {
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
-	// continue from the report's next_seq. Pending counts are chained first, and archived
+	// continue from the report's next_seq. Pending counts are appended first, and archived
 	// entries are included.
 	//
 	// Errors:
@@ -776,7 +776,7 @@ type ControlPlaneServer interface {
 	//
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
-	// violations, and reports for services with audit_per_batch, are chained immediately.
+	// violations, and reports for services with audit_per_batch, are appended immediately.
 	ReportStats(context.Context, *StatsBatch) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
@@ -1056,7 +1056,7 @@ type ControlPlaneServer interface {
 	// Returns a report of one service's hash-chained audit log over a time range, and a
 	// signature over the report's exact bytes. The report contains the smallest
 	// contiguous sequence of entries that covers the range. If they do not all fit,
-	// continue from the report's next_seq. Pending counts are chained first, and archived
+	// continue from the report's next_seq. Pending counts are appended first, and archived
 	// entries are included.
 	//
 	// Errors:

@@ -234,7 +234,7 @@ type PluginStatus struct {
 	Instances     uint32                 `protobuf:"varint,12,opt,name=instances,proto3" json:"instances,omitempty"`
 	Required      bool                   `protobuf:"varint,13,opt,name=required,proto3" json:"required,omitempty"`
 	FailedCalls   uint64                 `protobuf:"varint,14,opt,name=failed_calls,json=failedCalls,proto3" json:"failed_calls,omitempty"` // since the host started
-	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // of a call
+	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // error of the most recent failed call
 	LastErrorUnix int64                  `protobuf:"varint,16,opt,name=last_error_unix,json=lastErrorUnix,proto3" json:"last_error_unix,omitempty"`
 	HostId        string                 `protobuf:"bytes,17,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"` // set in other_hosts
 	unknownFields protoimpl.UnknownFields
@@ -568,7 +568,7 @@ type HostStatus struct {
 	Version            string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	Store              string                 `protobuf:"bytes,3,opt,name=store,proto3" json:"store,omitempty"`                             // embedded, redis
 	Durability         string                 `protobuf:"bytes,4,opt,name=durability,proto3" json:"durability,omitempty"`                   // durable, or "not durable: <why>"
-	StoreState         string                 `protobuf:"bytes,5,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"` // ready, away, foreign: <why>
+	StoreState         string                 `protobuf:"bytes,5,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"` // "ready", "away" (unavailable) or "foreign: <why>"
 	Alarms             []string               `protobuf:"bytes,6,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	OtherHosts         []string               `protobuf:"bytes,7,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
 	Ca                 *CAStatus              `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"` // absent: this host issues no identities

@@ -25,12 +25,12 @@ type Algorithm int32
 
 const (
 	Algorithm_ALGORITHM_UNSPECIFIED       Algorithm = 0 // rejected by receivers
-	Algorithm_ALGORITHM_ROUND_ROBIN       Algorithm = 1 // smooth weighted
-	Algorithm_ALGORITHM_RANDOM            Algorithm = 2 // weighted, alias table
-	Algorithm_ALGORITHM_LEAST_CONNECTIONS Algorithm = 3 // weighted power of `choices`
+	Algorithm_ALGORITHM_ROUND_ROBIN       Algorithm = 1 // smooth weighted round robin
+	Algorithm_ALGORITHM_RANDOM            Algorithm = 2 // weighted random
+	Algorithm_ALGORITHM_LEAST_CONNECTIONS Algorithm = 3 // fewest active requests, relative to weight, among `choices` random candidates
 	Algorithm_ALGORITHM_TIERED            Algorithm = 4 // priority groups; round robin within a group
-	Algorithm_ALGORITHM_CONSISTENT_HASH   Algorithm = 5 // bounded load
-	Algorithm_ALGORITHM_PEAK_EWMA         Algorithm = 6 // latency multiplied by active requests, power of `choices`
+	Algorithm_ALGORITHM_CONSISTENT_HASH   Algorithm = 5 // consistent hashing with bounded load
+	Algorithm_ALGORITHM_PEAK_EWMA         Algorithm = 6 // lowest latency multiplied by active requests, among `choices` random candidates
 )
 
 // Enum value maps for Algorithm.

@@ -26,18 +26,18 @@ const (
 
 type EvaluateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
-	Query         *v1.AnalysisQuery      `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`
+	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
+	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`    // empty in a preflight
+	Query         *v1.AnalysisQuery      `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`                             // query text, thresholds and timeout
 	Service       string                 `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	CanaryVariant string                 `protobuf:"bytes,5,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
 	StableVariant string                 `protobuf:"bytes,6,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	StepIndex     uint32                 `protobuf:"varint,7,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	StepPercent   uint32                 `protobuf:"varint,8,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`
+	StepIndex     uint32                 `protobuf:"varint,7,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`       // starts at 0
+	StepPercent   uint32                 `protobuf:"varint,8,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"` // the canary's share of traffic, rounded down
 	StepStartedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=step_started_at,json=stepStartedAt,proto3" json:"step_started_at,omitempty"`
-	Canary        *Window                `protobuf:"bytes,10,opt,name=canary,proto3" json:"canary,omitempty"` // since the step began
-	Stable        *Window                `protobuf:"bytes,11,opt,name=stable,proto3" json:"stable,omitempty"` // the same time span
-	State         []byte                 `protobuf:"bytes,12,opt,name=state,proto3" json:"state,omitempty"`   // what this provider returned last time, for long work
+	Canary        *Window                `protobuf:"bytes,10,opt,name=canary,proto3" json:"canary,omitempty"` // calls since the step began
+	Stable        *Window                `protobuf:"bytes,11,opt,name=stable,proto3" json:"stable,omitempty"` // calls in the same period
+	State         []byte                 `protobuf:"bytes,12,opt,name=state,proto3" json:"state,omitempty"`   // state from this query's previous reply
 	// A trial before the rollout exists, sent only to plugins with the capability
 	// "preflight". The host reads only invalid_query and detail from the reply.
 	Preflight     bool `protobuf:"varint,13,opt,name=preflight,proto3" json:"preflight,omitempty"`
@@ -166,12 +166,12 @@ func (x *EvaluateRequest) GetPreflight() bool {
 	return false
 }
 
-// What the host itself counted.
+// The calls to one variant that clients reported to the hosts.
 type Window struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Requests uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
-	Errors   uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
-	// Cumulative latency histogram: upper_us[i] has counts[i] calls at or below.
+	Errors   uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"` // failed calls; included in requests
+	// Cumulative latency histogram: counts[i] calls took at most upper_us[i] microseconds.
 	UpperUs       []uint64 `protobuf:"varint,3,rep,packed,name=upper_us,json=upperUs,proto3" json:"upper_us,omitempty"`
 	Counts        []uint64 `protobuf:"varint,4,rep,packed,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -238,15 +238,15 @@ func (x *Window) GetCounts() []uint64 {
 
 type EvaluateReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With UNSPECIFIED and has_value the host compares value with the query's
-	// bounds. Anything else but PASS and BREACH is MISSING.
+	// If verdict is UNSPECIFIED and has_value is set, the host compares value with the
+	// query's thresholds. Otherwise anything but PASS and BREACH counts as MISSING.
 	Verdict    v1.Verdict           `protobuf:"varint,1,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
 	Value      float64              `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
 	HasValue   bool                 `protobuf:"varint,3,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`
-	Detail     string               `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`     // one line for people
-	Evidence   []byte               `protobuf:"bytes,5,opt,name=evidence,proto3" json:"evidence,omitempty"` // what was measured, as received; at most 64 KiB
-	State      []byte               `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`       // at most 64 KiB, handed back at the next call
-	RetryAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	Detail     string               `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                           // one human-readable line
+	Evidence   []byte               `protobuf:"bytes,5,opt,name=evidence,proto3" json:"evidence,omitempty"`                       // the raw data behind the result; at most 64 KiB
+	State      []byte               `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`                             // passed to the next call; at most 64 KiB
+	RetryAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"` // delay before the next call; at most 1 h
 	// The backend rejected the query or the credentials. In a preflight, this prevents
 	// the rollout from starting.
 	InvalidQuery bool `protobuf:"varint,8,opt,name=invalid_query,json=invalidQuery,proto3" json:"invalid_query,omitempty"`

@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Measures one signal of a canary. It never decides on its own that nothing was
-// measured is good: an error, a timeout or an empty reply is MISSING.
+// Measures one signal of a canary. An error, a timeout or an empty reply counts as
+// MISSING, never as a pass.
 type AnalysisClient interface {
 	Evaluate(ctx context.Context, in *EvaluateRequest, opts ...grpc.CallOption) (*EvaluateReply, error)
 }
@@ -54,8 +54,8 @@ func (c *analysisClient) Evaluate(ctx context.Context, in *EvaluateRequest, opts
 // All implementations must embed UnimplementedAnalysisServer
 // for forward compatibility.
 //
-// Measures one signal of a canary. It never decides on its own that nothing was
-// measured is good: an error, a timeout or an empty reply is MISSING.
+// Measures one signal of a canary. An error, a timeout or an empty reply counts as
+// MISSING, never as a pass.
 type AnalysisServer interface {
 	Evaluate(context.Context, *EvaluateRequest) (*EvaluateReply, error)
 	mustEmbedUnimplementedAnalysisServer()

@@ -26,7 +26,7 @@ const (
 type Kind int32
 
 const (
-	Kind_KIND_UNSPECIFIED Kind = 0 // refused
+	Kind_KIND_UNSPECIFIED Kind = 0 // rejected
 	Kind_KIND_STRATEGY    Kind = 1
 	Kind_KIND_PROBE       Kind = 2
 	Kind_KIND_ANALYSIS    Kind = 3
@@ -78,10 +78,10 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 type Health_State int32
 
 const (
-	Health_STATE_UNSPECIFIED Health_State = 0 // read as UNHEALTHY
+	Health_STATE_UNSPECIFIED Health_State = 0 // treated as UNHEALTHY
 	Health_STATE_HEALTHY     Health_State = 1
-	Health_STATE_DEGRADED    Health_State = 2
-	Health_STATE_UNHEALTHY   Health_State = 3
+	Health_STATE_DEGRADED    Health_State = 2 // still receives calls
+	Health_STATE_UNHEALTHY   Health_State = 3 // receives no calls
 )
 
 // Enum value maps for Health_State.
@@ -177,9 +177,9 @@ type DescribeReply struct {
 	Version        string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // semantic version
 	Kind           Kind                   `protobuf:"varint,3,opt,name=kind,proto3,enum=plugin.v1.Kind" json:"kind,omitempty"`
 	Summary        string                 `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
-	ConfigSchema   string                 `protobuf:"bytes,5,opt,name=config_schema,json=configSchema,proto3" json:"config_schema,omitempty"` // JSON Schema 2020-12; empty = takes no config
-	Capabilities   []string               `protobuf:"bytes,6,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
-	MaxConcurrency uint32                 `protobuf:"varint,7,opt,name=max_concurrency,json=maxConcurrency,proto3" json:"max_concurrency,omitempty"` // calls at once; 0 = 64
+	ConfigSchema   string                 `protobuf:"bytes,5,opt,name=config_schema,json=configSchema,proto3" json:"config_schema,omitempty"`        // JSON Schema 2020-12; empty = no configuration
+	Capabilities   []string               `protobuf:"bytes,6,rep,name=capabilities,proto3" json:"capabilities,omitempty"`                            // "verdict", "preflight"
+	MaxConcurrency uint32                 `protobuf:"varint,7,opt,name=max_concurrency,json=maxConcurrency,proto3" json:"max_concurrency,omitempty"` // limit on concurrent calls, at most 1,024; 0 = 64
 	SdkVersion     string                 `protobuf:"bytes,8,opt,name=sdk_version,json=sdkVersion,proto3" json:"sdk_version,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -275,7 +275,7 @@ type ConfigureRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Config        *structpb.Struct       `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
-	ValidateOnly  bool                   `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly  bool                   `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"` // report violations, but store nothing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -518,7 +518,7 @@ func (x *Health) GetReason() string {
 
 type DrainRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Deadline      *durationpb.Duration   `protobuf:"bytes,1,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	Deadline      *durationpb.Duration   `protobuf:"bytes,1,opt,name=deadline,proto3" json:"deadline,omitempty"` // longest wait for calls in flight
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

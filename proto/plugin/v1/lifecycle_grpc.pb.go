@@ -29,16 +29,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Served by every plugin, whatever its kind.
+// Every plugin serves this service in addition to the one for its kind.
 type LifecycleClient interface {
-	// A start counts only when this answers within the host's deadline.
+	// Returns the plugin's description. Startup fails if it does not respond in time.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeReply, error)
-	// One process serves many instances (one per configured use). Repeating a
-	// call with the same instance and config changes nothing.
+	// Sets the configuration of an instance, which is one configured use of the plugin. A
+	// process serves many instances. It must be idempotent.
 	Configure(ctx context.Context, in *ConfigureRequest, opts ...grpc.CallOption) (*ConfigureReply, error)
-	// First message at once, then on every change.
+	// Sends the current health immediately, and then each change.
 	WatchHealth(ctx context.Context, in *WatchHealthRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Health], error)
-	// Finish calls in flight, refuse new ones with UNAVAILABLE.
+	// Waits for calls in flight, and rejects new ones with UNAVAILABLE.
 	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*DrainReply, error)
 }
 
@@ -103,16 +103,16 @@ func (c *lifecycleClient) Drain(ctx context.Context, in *DrainRequest, opts ...g
 // All implementations must embed UnimplementedLifecycleServer
 // for forward compatibility.
 //
-// Served by every plugin, whatever its kind.
+// Every plugin serves this service in addition to the one for its kind.
 type LifecycleServer interface {
-	// A start counts only when this answers within the host's deadline.
+	// Returns the plugin's description. Startup fails if it does not respond in time.
 	Describe(context.Context, *DescribeRequest) (*DescribeReply, error)
-	// One process serves many instances (one per configured use). Repeating a
-	// call with the same instance and config changes nothing.
+	// Sets the configuration of an instance, which is one configured use of the plugin. A
+	// process serves many instances. It must be idempotent.
 	Configure(context.Context, *ConfigureRequest) (*ConfigureReply, error)
-	// First message at once, then on every change.
+	// Sends the current health immediately, and then each change.
 	WatchHealth(*WatchHealthRequest, grpc.ServerStreamingServer[Health]) error
-	// Finish calls in flight, refuse new ones with UNAVAILABLE.
+	// Waits for calls in flight, and rejects new ones with UNAVAILABLE.
 	Drain(context.Context, *DrainRequest) (*DrainReply, error)
 	mustEmbedUnimplementedLifecycleServer()
 }

@@ -25,15 +25,15 @@ const (
 
 type CheckRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	InstanceId string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	// Exactly one of these is the thing to check.
+	InstanceId string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
+	// The target: exactly one of proxy and endpoint_address is set.
 	Proxy           *v1.Proxy            `protobuf:"bytes,2,opt,name=proxy,proto3" json:"proxy,omitempty"`
-	EndpointAddress string               `protobuf:"bytes,3,opt,name=endpoint_address,json=endpointAddress,proto3" json:"endpoint_address,omitempty"`
-	Credential      *v1.Credential       `protobuf:"bytes,4,opt,name=credential,proto3" json:"credential,omitempty"`
+	EndpointAddress string               `protobuf:"bytes,3,opt,name=endpoint_address,json=endpointAddress,proto3" json:"endpoint_address,omitempty"` // host:port
+	Credential      *v1.Credential       `protobuf:"bytes,4,opt,name=credential,proto3" json:"credential,omitempty"`                                  // for the proxy
 	Level           v1.CheckLevel        `protobuf:"varint,5,opt,name=level,proto3,enum=controlplane.v1.CheckLevel" json:"level,omitempty"`
-	Url             string               `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`
-	Timeout         *durationpb.Duration `protobuf:"bytes,7,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	ExpectStatus    []uint32             `protobuf:"varint,8,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"`
+	Url             string               `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`                                               // EGRESS, TARGET: the URL to fetch through the proxy
+	Timeout         *durationpb.Duration `protobuf:"bytes,7,opt,name=timeout,proto3" json:"timeout,omitempty"`                                       // a later success is rejected
+	ExpectStatus    []uint32             `protobuf:"varint,8,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"` // HTTP statuses that count as success; empty = 200 to 399
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -127,11 +127,11 @@ func (x *CheckRequest) GetExpectStatus() []uint32 {
 type CheckReply struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
 	Result        v1.HealthObservation_Result `protobuf:"varint,1,opt,name=result,proto3,enum=controlplane.v1.HealthObservation_Result" json:"result,omitempty"`
-	Latency       *durationpb.Duration        `protobuf:"bytes,2,opt,name=latency,proto3" json:"latency,omitempty"`
-	ErrorClass    v1.ErrorClass               `protobuf:"varint,3,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"`
-	Detail        string                      `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
-	EgressIp      string                      `protobuf:"bytes,5,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`
-	Status        uint32                      `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`
+	Latency       *durationpb.Duration        `protobuf:"bytes,2,opt,name=latency,proto3" json:"latency,omitempty"`                                                          // required unless INCONCLUSIVE; the Go SDK fills it in
+	ErrorClass    v1.ErrorClass               `protobuf:"varint,3,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"` // required on FAILURE; unset on SUCCESS
+	Detail        string                      `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                                                            // one human-readable line
+	EgressIp      string                      `protobuf:"bytes,5,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`                                        // EGRESS only: the IP address that the target saw
+	Status        uint32                      `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`                                                           // HTTP status; 0 = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

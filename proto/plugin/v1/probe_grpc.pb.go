@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// One stateless check. Schedule, retries, concurrency and the verdict on health
-// belong to the host.
+// Runs one stateless health check. The host handles scheduling, retries and concurrency,
+// and decides whether the target is healthy.
 type ProbeClient interface {
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckReply, error)
 }
@@ -54,8 +54,8 @@ func (c *probeClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.
 // All implementations must embed UnimplementedProbeServer
 // for forward compatibility.
 //
-// One stateless check. Schedule, retries, concurrency and the verdict on health
-// belong to the host.
+// Runs one stateless health check. The host handles scheduling, retries and concurrency,
+// and decides whether the target is healthy.
 type ProbeServer interface {
 	Check(context.Context, *CheckRequest) (*CheckReply, error)
 	mustEmbedUnimplementedProbeServer()

@@ -25,11 +25,11 @@ const (
 
 type CompileRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"` // "service/<name>" or "routing/<name>"
-	Seed          uint64                 `protobuf:"varint,3,opt,name=seed,proto3" json:"seed,omitempty"`
-	Candidates    []*Candidate           `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`
-	Previous      *v1.Plan               `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`
+	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
+	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`                             // "service/<name>" or "routing/<name>"
+	Seed          uint64                 `protobuf:"varint,3,opt,name=seed,proto3" json:"seed,omitempty"`                              // for random choices; constant for a scope, on every host
+	Candidates    []*Candidate           `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`                   // in no particular order
+	Previous      *v1.Plan               `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`                       // the scope's current plan, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -99,20 +99,21 @@ func (x *CompileRequest) GetPrevious() *v1.Plan {
 	return nil
 }
 
+// An endpoint of a service, or a proxy of a routing.
 type Candidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // zone, or upstream name
-	Region        string                 `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
-	Weight        uint32                 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`     // lb_weight or configured weight, at least 1; draining ones are never sent
-	Priority      uint32                 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"` // configured; lower is preferred
-	Capacity      uint32                 `protobuf:"varint,6,opt,name=capacity,proto3" json:"capacity,omitempty"` // 0 = unknown
-	Active        uint32                 `protobuf:"varint,7,opt,name=active,proto3" json:"active,omitempty"`
-	Utilization   float64                `protobuf:"fixed64,8,opt,name=utilization,proto3" json:"utilization,omitempty"`              // 0..1, smoothed; 0 = unknown
-	ErrorRate     float64                `protobuf:"fixed64,9,opt,name=error_rate,json=errorRate,proto3" json:"error_rate,omitempty"` // 0..1 over the rolling window
-	Requests      uint32                 `protobuf:"varint,10,opt,name=requests,proto3" json:"requests,omitempty"`                    // in that window
-	Latency       *durationpb.Duration   `protobuf:"bytes,11,opt,name=latency,proto3" json:"latency,omitempty"`                       // smoothed
-	Age           *durationpb.Duration   `protobuf:"bytes,12,opt,name=age,proto3" json:"age,omitempty"`                               // since it appeared
+	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`                            // an endpoint's zone, or a proxy's upstream
+	Region        string                 `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`                          // endpoints only
+	Weight        uint32                 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`                         // lb_weight, or a proxy's capacity; at least 1. Draining endpoints are omitted
+	Priority      uint32                 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`                     // proxies only: the upstream's priority; lower is preferred
+	Capacity      uint32                 `protobuf:"varint,6,opt,name=capacity,proto3" json:"capacity,omitempty"`                     // maximum concurrent requests; 0 = unknown
+	Active        uint32                 `protobuf:"varint,7,opt,name=active,proto3" json:"active,omitempty"`                         // requests in flight
+	Utilization   float64                `protobuf:"fixed64,8,opt,name=utilization,proto3" json:"utilization,omitempty"`              // endpoints only: 0..1, smoothed; 0 = unknown
+	ErrorRate     float64                `protobuf:"fixed64,9,opt,name=error_rate,json=errorRate,proto3" json:"error_rate,omitempty"` // endpoints only: 0..1, over the rolling window
+	Requests      uint32                 `protobuf:"varint,10,opt,name=requests,proto3" json:"requests,omitempty"`                    // endpoints only: calls in that window
+	Latency       *durationpb.Duration   `protobuf:"bytes,11,opt,name=latency,proto3" json:"latency,omitempty"`                       // endpoints only: smoothed; absent = unknown
+	Age           *durationpb.Duration   `protobuf:"bytes,12,opt,name=age,proto3" json:"age,omitempty"`                               // endpoints only: time since registration
 	Labels        map[string]string      `protobuf:"bytes,13,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -242,7 +243,7 @@ func (x *Candidate) GetLabels() map[string]string {
 type CompileReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Plan          *v1.Plan               `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
-	RefreshAfter  *durationpb.Duration   `protobuf:"bytes,2,opt,name=refresh_after,json=refreshAfter,proto3" json:"refresh_after,omitempty"` // 0 = only on change
+	RefreshAfter  *durationpb.Duration   `protobuf:"bytes,2,opt,name=refresh_after,json=refreshAfter,proto3" json:"refresh_after,omitempty"` // when to compile again, 1 s to 24 h; 0 = only on change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

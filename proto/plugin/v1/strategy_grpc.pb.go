@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Turns candidates and what is known of them into a plan. Called on changes and
-// on refresh, never per request. The same request must give the same plan.
+// Compiles candidates into a load-balancing plan. It is called on changes and on
+// refresh, never per request. The same request must produce the same plan.
 type StrategyClient interface {
 	Compile(ctx context.Context, in *CompileRequest, opts ...grpc.CallOption) (*CompileReply, error)
 }
@@ -54,8 +54,8 @@ func (c *strategyClient) Compile(ctx context.Context, in *CompileRequest, opts .
 // All implementations must embed UnimplementedStrategyServer
 // for forward compatibility.
 //
-// Turns candidates and what is known of them into a plan. Called on changes and
-// on refresh, never per request. The same request must give the same plan.
+// Compiles candidates into a load-balancing plan. It is called on changes and on
+// refresh, never per request. The same request must produce the same plan.
 type StrategyServer interface {
 	Compile(context.Context, *CompileRequest) (*CompileReply, error)
 	mustEmbedUnimplementedStrategyServer()

@@ -4,7 +4,8 @@
 // 	protoc        (unknown)
 // source: state/v1/service.proto
 
-// What the store keeps. Formats, keys and who writes them: docs/formats.md.
+// Records that hosts persist in the store. This is a storage format, not an API;
+// docs/formats.md lists the keys and which component writes each record.
 
 package statev1
 
