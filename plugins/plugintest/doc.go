@@ -1,24 +1,15 @@
-// Package plugintest is the conformance suite of plugins: it starts a plugin as
-// the host does, and finds out whether it keeps the promises that the host and
-// its operators rely on.
-//
-// Authors call it from a test of their plugin, and "dona plugin test" calls it for
-// a built file:
+// Package plugintest is the conformance suite for plugins. It starts a plugin as a host would
+// and checks the behavior that hosts rely on. "dona plugin test" runs it on a built file, and
+// you can run it from a Go test:
 //
 //	func TestConformance(t *testing.T) {
 //		plugintest.Run(t, plugintest.Command(plugintest.Build(t, ".")))
 //	}
 //
-// A [Target] says what is tested: a program, or a plugin in this process. [Test]
-// runs all [Checks] against it, each with a process of its own, and returns a
-// [Report]. Every failure says what was seen and what to do.
+// [Test] returns the results as a [Report] instead, and [Call] sends a single request.
 //
-// A plugin that asks others (a metrics server, an endpoint) meets servers of the
-// suite: a probe's endpoint_address, a query's prometheus_url and the text
-// ${TARGET} anywhere in the configuration are the host:port of one on 127.0.0.1. It
-// answers every request with status 200 and the body "ok", or never, where a check
-// is about waiting.
-//
-// The suite opens listeners on 127.0.0.1 only, and leaves no process, file or
-// socket behind.
+// For plugins that call a server, the suite runs one on 127.0.0.1. Its address is a probe's
+// endpoint_address and a query's prometheus_url, and replaces ${TARGET} in the configuration.
+// It responds with status 200 and the body "ok", except in timeout checks, where it never
+// responds. The suite leaves no process, file or socket behind.
 package plugintest

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Run runs all checks against a target, each as a subtest of its own name. A
-// failure says what was seen and what to do.
+// Run runs each check as a subtest of t. A failure reports the problem and a suggested fix.
 func Run(t *testing.T, target Target) {
 	t.Helper()
 	report, err := Test(t.Context(), target)
@@ -18,8 +17,8 @@ func Run(t *testing.T, target Target) {
 	report.Tell(t)
 }
 
-// Tell fails a test where the report does, each check as a subtest of its own name.
-// Run does it; it is for those who run several targets at once.
+// Tell reports each result as a subtest of t, as [Run] does. Use it with [Test] to check
+// several targets concurrently.
 func (r *Report) Tell(t *testing.T) {
 	t.Helper()
 	for _, x := range r.Results {
@@ -36,9 +35,8 @@ func (r *Report) Tell(t *testing.T) {
 	t.Log(lines[len(lines)-1])
 }
 
-// Build builds the Go program in a folder with the go command on the PATH, into a
-// directory that goes with the test, and returns its file. It is built without cgo,
-// unless CGO_ENABLED is set.
+// Build compiles the Go program in the directory folder into t.TempDir and returns its path. It
+// uses the go command on the PATH, and disables cgo unless CGO_ENABLED is set.
 func Build(t testing.TB, folder string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "plugin")

@@ -11,7 +11,7 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 )
 
-// A Status is how a check ended.
+// A Status is the outcome of a check.
 type Status string
 
 // The statuses.
@@ -21,22 +21,22 @@ const (
 	Skipped Status = "skip"
 )
 
-// A Result is what one check found.
+// A Result describes one completed check.
 type Result struct {
-	Check   string
-	Promise string
+	Check   string // name, such as "deadline"
+	Promise string // the expected behavior
 	Status  Status
-	Problem string        // what was seen, or why it was skipped; empty when passed
-	Do      string        // what to do about a failure
+	Problem string        // why the check failed or was skipped; empty if it passed
+	Do      string        // suggested fix for a failure
 	Took    time.Duration // 0 when skipped
 }
 
-// A Report is what the checks of one target found.
+// A Report holds the results for one target.
 type Report struct {
-	Target  string
-	Plugin  string // KIND/NAME, empty when it did not start
-	Version string
-	Results []Result
+	Target  string   // the program's path, or a description of the target
+	Plugin  string   // KIND/NAME; empty if the plugin did not start
+	Version string   // as reported by the plugin
+	Results []Result // in the order of Checks, without those for other kinds of plugin
 	Took    time.Duration
 
 	began time.Time
@@ -66,8 +66,8 @@ func (r *Report) Failed() (n int) {
 	return n
 }
 
-// Lines is the report for people: a line for each check, what to do below those
-// that failed, and a line that sums up.
+// Lines returns the human-readable report: one line per check, the problem and fix for each
+// failure, and a summary.
 func (r *Report) Lines() (lines []string) {
 	counts := map[Status]int{}
 	for _, x := range r.Results {
@@ -93,7 +93,7 @@ func (r *Report) Lines() (lines []string) {
 		who, counts[Passed], counts[Failed], counts[Skipped], r.Took.Seconds()))
 }
 
-// MarshalJSON writes the report for programs. Times are seconds.
+// MarshalJSON encodes the report as JSON, with durations in seconds.
 func (r *Report) MarshalJSON() ([]byte, error) {
 	type result struct {
 		Check   string  `json:"check"`
@@ -117,7 +117,7 @@ func (r *Report) MarshalJSON() ([]byte, error) {
 	}{r.Target, r.Plugin, r.Version, r.Failed(), r.Took.Seconds(), results})
 }
 
-// JUnit is the report as a test suite in the XML that build servers read.
+// JUnit encodes the report as a JUnit XML test suite.
 func (r *Report) JUnit() ([]byte, error) {
 	type message struct {
 		Message string `xml:"message,attr"`

@@ -46,10 +46,10 @@ var checks = []check{
 	{name: "no-data-no-pass", promise: "never passes without data", kind: plugins.KindAnalysis, run: checkNoDataNoPass},
 }
 
-// A Promise is what one check looks at.
+// A Promise is the name of a check and a description of the behavior that it expects.
 type Promise struct{ Check, Text string }
 
-// Checks lists what is checked.
+// Checks lists the checks for all kinds of plugin.
 func Checks() []Promise {
 	list := make([]Promise, len(checks))
 	for i, c := range checks {
@@ -125,8 +125,8 @@ func (r *run) close() {
 	}
 }
 
-// Test runs all checks against a target. The error is one of the target itself, such
-// as a configuration that is not JSON, or that of ctx; a plugin that fails has none.
+// Test runs the checks, each against a newly started plugin. Failed checks are in the report.
+// It returns an error only if the target is invalid, as with malformed JSON, or ctx is done.
 func Test(ctx context.Context, t Target) (*Report, error) {
 	t, err := t.check()
 	if err != nil {

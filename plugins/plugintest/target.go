@@ -11,8 +11,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
 
-// A Target is a plugin to test. Make it with Command, Builtin or InProcess; With adds
-// what it needs. It is a value: With changes none but what it returns.
+// A Target is a plugin to test. Create it with [Command], [Builtin] or [InProcess].
 type Target struct {
 	name  string // for people
 	path  string
@@ -26,28 +25,27 @@ type Target struct {
 	quick  bool
 }
 
-// Command is a plugin that is a program, with the arguments that the host would
-// give it, which are none for a file in a plugin directory.
+// Command returns a target that runs a program. Hosts pass no arguments to installed plugins.
 func Command(path string, args ...string) Target {
 	return Target{name: path, path: path, args: args}
 }
 
-// Builtin is a built-in plugin as the host runs it: this program, which calls
-// [plugins.Dispatch] first, as a process of its own. exe is the program's file.
+// Builtin returns a target that runs a built-in plugin. exe is the path of a program that calls
+// [plugins.Dispatch] at startup, such as dona-host.
 func Builtin(exe string, id plugins.ID) Target {
 	return Target{name: "built-in " + id.String(), path: exe, args: plugins.BuiltinArgs(id), part: true}
 }
 
-// InProcess serves a plugin in this process, over memory: for tests that want to
-// look at it with a debugger. What only a process can show is skipped.
+// InProcess returns a target that serves p in this process, which needs no build and suits a
+// debugger. Checks that require a separate process are skipped.
 func InProcess(p *plugin.Plugin) Target {
 	return Target{name: p.Name() + " in this process", local: p}
 }
 
-// An Option adds to a Target.
+// An Option configures a [Target].
 type Option func(*Target)
 
-// With returns the target with options.
+// With returns a copy of the target with the options applied.
 func (t Target) With(options ...Option) Target {
 	for _, o := range options {
 		o(&t)
@@ -55,13 +53,11 @@ func (t Target) With(options ...Option) Target {
 	return t
 }
 
-// Config is the configuration of the instances that are tested, as JSON. A plugin
-// that does not work without one needs it.
+// Config sets the plugin's configuration, as a JSON object. The default is none.
 func Config(json string) Option { return func(t *Target) { t.config = json } }
 
-// NoData is a configuration, as JSON, with which there is nothing to measure: an
-// analysis that finds its data by its configuration must not pass with it. Without
-// this option Config is taken, the windows are empty and no server answers.
+// NoData sets a JSON configuration with which an analysis finds no data, for the
+// no-data-no-pass check. By default that check uses [Config], empty windows and a dead server.
 func NoData(json string) Option { return func(t *Target) { t.noData = json } }
 
 // Env adds a variable to the plugin's environment, as plugins.<kind>.<name>.env does.
@@ -77,8 +73,8 @@ func Env(name, value string) Option {
 	}
 }
 
-// Quick has fewer calls made, for a test that runs often: 200 at once and 1,000 to
-// look for leaks. A leak is then found only when it is a large one.
+// Quick reduces the concurrency check to 200 calls and the leak check to 1,000, which finds
+// only large leaks.
 func Quick() Option { return func(t *Target) { t.quick = true } }
 
 // check reads the options and finds the file.

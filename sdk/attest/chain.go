@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// Format is the format of an audit entry; it is its first member.
+// Format is the value of an audit entry's first field, which identifies its format.
 const Format = "dona-audit-v1"
 
 // Chains that belong to no service.
@@ -20,48 +20,45 @@ const (
 	PoolChain = "@pool" // the egress plane
 )
 
-// Genesis is the hash that entry 1 of a chain names as its previous one. The trust
-// domain is part of it, so chains of two domains never continue one another.
+// Genesis returns the hash that a chain's first entry links to. It covers the trust domain, so
+// that one domain's entries cannot be presented as another's.
 func Genesis(trustDomain, chain string) [32]byte {
 	return sha256.Sum256([]byte(Format + "|" + trustDomain + "|" + chain))
 }
 
-// A Chain checks the entries of one audit chain in their order. It needs nothing
-// but the lines: no host, no store. Copies go on by themselves. Not safe for
-// concurrent use.
+// A Chain verifies the entries of one audit chain in order. Copies advance independently. It is
+// not safe for concurrent use.
 type Chain struct {
 	name string
 	seq  uint64
 	hash [32]byte
 }
 
-// NewChain begins before entry 1 of a chain.
+// NewChain returns a Chain that expects entry 1.
 func NewChain(trustDomain, chain string) *Chain {
 	return &Chain{name: chain, hash: Genesis(trustDomain, chain)}
 }
 
-// ChainAfter begins after entry seq, whose hash is known.
+// ChainAfter returns a Chain that expects the entry after seq, which has the given hash.
 func ChainAfter(chain string, seq uint64, hash [32]byte) *Chain {
 	return &Chain{name: chain, seq: seq, hash: hash}
 }
 
-// Seq is the number of the last good entry.
+// Seq returns the sequence number of the last verified entry.
 func (c *Chain) Seq() uint64 { return c.seq }
 
-// Hash is the hash of the last good entry; before entry 1 the genesis.
+// Hash returns the hash of the last verified entry, or the genesis hash before entry 1.
 func (c *Chain) Hash() [32]byte { return c.hash }
 
-// Add checks that line is entry Seq()+1 of the chain: one line laid out as an
-// entry, of this chain, with this number, and that it names the hash of the one
-// before. The error, a [*Fault], names the entry and what does not hold; the chain
-// then stays where it was.
+// Add verifies that raw is the next entry: well-formed, in this chain, numbered Seq()+1 and
+// linked to Hash(). Otherwise it returns a [*Fault] and does not advance.
 func (c *Chain) Add(raw []byte) error {
 	_, err := c.add(raw)
 	return err
 }
 
-// AddAll adds lines in their order, the work shared between processors, and returns
-// how many are good: all, or those before the one that the error is about.
+// AddAll is like [Chain.Add] for many lines, which it parses in parallel. It stops at the first
+// invalid line and returns the number of lines before it.
 func (c *Chain) AddAll(lines [][]byte) (good int, err error) {
 	return c.addAll(lines, func(int, *line) error { return nil })
 }
@@ -138,16 +135,16 @@ func (c *Chain) link(p *part) error {
 	return nil
 }
 
-// An Entry is what whoever looks through a chain wants to know of an entry.
+// An Entry holds the header fields of an audit entry.
 type Entry struct {
 	Seq    uint64
-	TimeMS int64
-	Kind   string
+	TimeMS int64  // Unix time in milliseconds
+	Kind   string // such as "flag.set"
 	Actor  string
-	Prev   [32]byte // hash of the entry before
+	Prev   [32]byte // hash of the previous entry
 }
 
-// ParseEntry reads one line, which must be laid out as an entry.
+// ParseEntry decodes one line. It returns an error unless the line is a well-formed entry.
 func ParseEntry(raw []byte) (Entry, error) {
 	l, err := parseLine(raw)
 	if err != nil {
@@ -156,16 +153,17 @@ func ParseEntry(raw []byte) (Entry, error) {
 	return Entry{l.seq, l.timeMS, l.plain(l.kind), l.plain(l.actor), [32]byte(must(hex.DecodeString(string(l.prev))))}, nil
 }
 
-// A Fault is the first thing found that does not hold.
+// A Fault is the first verification failure that was found.
 type Fault struct {
-	Page  string // the report or segment file it is in; may be empty
-	Chain string // may be empty, when not known
-	Seq   uint64 // the entry; 0 when it is not in one
+	Page  string // name of the report or segment file; may be empty
+	Chain string // empty if unknown
+	Seq   uint64 // sequence number of the invalid entry; 0 if no single entry is at fault
 	Cause string
 
 	unlinked bool // the entry and the one before it do not fit; either may be wrong
 }
 
+// Error returns the location and the cause.
 func (f *Fault) Error() string {
 	var b strings.Builder
 	if f.Page != "" {

@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// NonceFile holds, in a folder of reports, the nonce that they were asked for with.
-// Whoever asked has written it; a folder from elsewhere proves nothing by it.
+// NonceFile is the file in which the client that fetched a directory of reports saved its
+// nonce. It shows that the reports are fresh only if you fetched them yourself.
 const NonceFile = "nonce"
 
 // maxPages bounds a folder.
 const maxPages = 1 << 20
 
-// PageName is the name of the n-th report of a folder, from 1: report.json, then
-// report-2.json and so on. The signature beside it is named the same with .sig.
+// PageName returns the file names of the n-th report and its signature, counting from 1:
+// report.json and report.sig, then report-2.json and report-2.sig, and so on.
 func PageName(n int) (report, signature string) {
 	base := "report"
 	if n > 1 {
@@ -25,7 +25,7 @@ func PageName(n int) (report, signature string) {
 	return base + ".json", base + ".sig"
 }
 
-// MaxReportBytes bounds a report file. Hosts produce at most 4 MiB.
+// MaxReportBytes is the size limit for a report file. Hosts produce at most 4 MiB.
 const MaxReportBytes = 16 << 20
 
 // maxSmallFile bounds a signature or nonce file.

@@ -10,7 +10,7 @@ import (
 	"fmt"
 )
 
-// ParseKey reads a public ed25519 key: one PEM block of type PUBLIC KEY (SPKI).
+// ParseKey decodes an Ed25519 public key from a single PEM block of type PUBLIC KEY (SPKI).
 func ParseKey(text []byte) (ed25519.PublicKey, error) {
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "PUBLIC KEY" {
@@ -30,12 +30,12 @@ func ParseKey(text []byte) (ed25519.PublicKey, error) {
 	return public, nil
 }
 
-// EncodeKey writes a public key as [ParseKey] reads it.
+// EncodeKey encodes a public key in the format that [ParseKey] reads.
 func EncodeKey(key ed25519.PublicKey) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: spki(key)})
 }
 
-// KeyID names a key: "sha256:" and the hash of its SPKI in hex.
+// KeyID returns "sha256:" followed by the hash of the key's SPKI encoding in hex.
 func KeyID(key ed25519.PublicKey) string {
 	sum := sha256.Sum256(spki(key))
 	return "sha256:" + hex.EncodeToString(sum[:])

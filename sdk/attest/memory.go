@@ -16,18 +16,18 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
-// Seen is what a verifier remembers of a chain: the newest head that it has
-// verified, and the report that showed it.
+// Seen is a checkpoint: the newest verified head of a chain, with the issue time (Unix
+// milliseconds) and nonce of the report that contained it.
 type Seen struct {
 	Head
 	IssuedMS int64  `json:"issued_ms"`
 	Nonce    string `json:"nonce"`
 }
 
-// A Memory is a file of what was seen before: of each chain the newest head, of
-// each trust domain the signer's key. The file has mode 0600 and is replaced as one
-// step. Not safe for concurrent use; several processes may use one file: each head that
-// is newer stays (but on Windows, where nothing keeps two from writing at once).
+// A Memory is a checkpoint file. It stores each chain's newest verified head and each trust
+// domain's signing key. The file has mode 0600 and is replaced atomically. A Memory is not safe
+// for concurrent use, but processes can share the file, except on Windows, where it is not
+// locked.
 type Memory struct {
 	path string
 	data memoryFile
@@ -52,9 +52,9 @@ type rememberRow struct {
 	Seen
 }
 
-// OpenMemory reads the file; one that is not there is an empty memory. A file that
-// does not hold is an error and is not changed: a memory that forgets by itself
-// would be worth nothing.
+// OpenMemory loads a checkpoint file; a missing file is treated as empty. A file that is
+// invalid or accessible to other users is an error and is left unchanged, because discarding a
+// checkpoint could hide a rewritten log.
 func OpenMemory(path string) (*Memory, error) {
 	m := &Memory{path: path, data: memoryFile{Format: memoryFormat}}
 	f, err := os.Open(path)
@@ -103,7 +103,7 @@ func OpenMemory(path string) (*Memory, error) {
 	return m, nil
 }
 
-// Seen returns what is remembered of a chain; nil when nothing is.
+// Seen returns a chain's checkpoint for [Options.Seen], or nil if there is none.
 func (m *Memory) Seen(trustDomain, chain string) *Seen {
 	if i := m.row(trustDomain, chain); i >= 0 {
 		seen := m.data.Chains[i].Seen
@@ -112,7 +112,7 @@ func (m *Memory) Seen(trustDomain, chain string) *Seen {
 	return nil
 }
 
-// Key returns the signer's key of a trust domain; nil when none is remembered.
+// Key returns the saved signing key of a trust domain, or nil if there is none.
 func (m *Memory) Key(trustDomain string) ed25519.PublicKey {
 	for _, k := range m.data.Keys {
 		if k.TrustDomain == trustDomain {
@@ -123,8 +123,7 @@ func (m *Memory) Key(trustDomain string) ed25519.PublicKey {
 	return nil
 }
 
-// Remember keeps the key that a result was verified with, and its head if it is
-// not before the one that is kept.
+// Remember saves the key that verified r, and r's head unless the file has a newer one.
 func (m *Memory) Remember(r *Result, key ed25519.PublicKey) error {
 	if err := os.MkdirAll(filepath.Dir(m.path), 0o700); err != nil {
 		return err

@@ -1,17 +1,12 @@
-// Package attest checks what a Dodona host attests: signed reports of its audit
-// log, and the segment files that older entries move to. It needs no host, no
-// network and no word of the host's but the report itself, so whoever audits a
-// host can link it or run the command line that is made of it.
+// Package attest verifies attestations, which are signed reports of a host's audit log, and
+// archived audit segments. It works offline. "dona attest" is built on it, and the host uses it
+// to encode reports. Start with [VerifyDir] or [VerifySegments].
 //
-// An audit entry is one line of JSON and its hash is the SHA-256 of exactly that
-// line's bytes; each entry names the hash of the one before ([Chain]). A report is
-// JSON laid out so that each entry is a line of its own, byte for byte as it was
-// hashed, with an ed25519 signature over exactly the report's bytes ([Parse],
-// [Verify]). A [Memory] keeps the newest head that was seen of each chain, so that
-// a cut tail or a rewritten history shows in the next report.
-//
-// What no check can show is said with each result: whoever holds the signing key
-// can rewrite what nobody has seen yet.
+// An audit entry is one line of JSON that contains the SHA-256 of the previous line, which
+// forms a [Chain]. A [Report] contains entries byte for byte, one per line, and has an Ed25519
+// signature over its exact bytes. Anyone with the signing key can sign a different history, so
+// save each verified head in a [Memory]: the next verification then detects a truncated or
+// rewritten log.
 package attest
 
 import (
@@ -22,47 +17,46 @@ import (
 	"strconv"
 )
 
-// Schema is the format of a report; it is its first member.
+// Schema is the value of a report's first field, which identifies its format.
 const Schema = "dona-attestation-v1"
 
-// A Report is what a host attests: a run of entries without gaps.
+// A Report is a contiguous range of entries from one audit chain. Hashes are 64 hex digits.
 type Report struct {
 	TrustDomain string
-	Service     string // the chain
-	Nonce       string // as it was asked for
-	IssuedMS    int64
-	FromUnix    int64 // as asked for; 0 = from the beginning
-	ToUnix      int64 // as asked for; 0 = up to the newest
+	Service     string // chain name: a service, HostChain or PoolChain
+	Nonce       string // copied from the request
+	IssuedMS    int64  // Unix time in milliseconds
+	FromUnix    int64  // requested start in Unix seconds; 0 = the beginning
+	ToUnix      int64  // requested end in Unix seconds; 0 = the newest entry
 
-	FirstSeq  uint64 // 0 when there is no entry
+	FirstSeq  uint64 // 0 if there are no entries
 	LastSeq   uint64
-	FirstPrev string // hash that the first entry names, 64 hex digits; empty when there is no entry
+	FirstPrev string // hash that the first entry links to; empty if there are no entries
 	LastHash  string // hash of the last entry
-	Head      Head   // the newest entry of the chain when the report was made
-	NextSeq   uint64 // where to go on; 0 = this is all
-	Gaps      uint64 // batches of clients that got lost, as the entries tell
-	KeyID     string // of the signer, see KeyID
-	Older     *Older // entries that are not in the store any more; nil = all are
+	Head      Head   // the chain's newest entry when the report was issued
+	NextSeq   uint64 // first entry of the next page; 0 = this is the last page
+	Gaps      uint64 // number of client batches that the entries record as lost
+	KeyID     string // the signer's KeyID
+	Older     *Older // entries that are no longer in the store; nil = none
 
 	Entries [][]byte // without their line breaks
 }
 
-// A Head is an entry and its hash.
+// A Head identifies an entry by its sequence number and hash.
 type Head struct {
 	Seq  uint64 `json:"seq"`
 	Hash string `json:"hash"` // 64 hex digits
 }
 
-// Older says up to which entry a chain has moved to segment files.
+// Older identifies the last entry of a chain that was archived to segment files.
 type Older struct {
 	LastSeq  uint64 `json:"last_seq"`
 	LastHash string `json:"last_hash"`
-	Segments string `json:"segments"` // folder with the files, below the host's data directory
+	Segments string `json:"segments"` // directory of the files, relative to the host's data directory
 }
 
-// Complete fills in what the entries themselves say, LastSeq, LastHash and Gaps,
-// once FirstSeq, FirstPrev and Entries are set. It checks that they are a chain; an
-// error is a [*Fault].
+// Complete computes LastSeq, LastHash and Gaps from Service, FirstSeq, FirstPrev and Entries.
+// It returns a [*Fault] if the entries do not form a chain.
 func (r *Report) Complete() error {
 	if len(r.Entries) == 0 {
 		return nil
@@ -90,7 +84,7 @@ const (
 	entriesEnd   = "]}\n"
 )
 
-// Encode lays a report out. What it returns is what gets signed.
+// Encode returns the report's canonical bytes, which the signature covers.
 func (r *Report) Encode() []byte {
 	size := 4096
 	for _, e := range r.Entries {
@@ -143,8 +137,8 @@ func (r *Report) header(b []byte, count uint64) []byte {
 	return append(b, entriesBegin...)
 }
 
-// Parse takes a report apart that is laid out as [Report.Encode] does, to the
-// byte. It checks no hash. An error is a [*Fault].
+// Parse decodes a report, which must have exactly the layout of [Report.Encode]. It verifies no
+// hash or signature. An error is a [*Fault].
 func Parse(raw []byte) (*Report, error) {
 	bad := func(format string, args ...any) (*Report, error) {
 		return nil, &Fault{Cause: "invalid report layout: " + fmt.Sprintf(format, args...)}

@@ -15,23 +15,21 @@ import (
 	"strings"
 )
 
-// MaxLine is the most bytes an entry's line may have.
+// MaxLine is the maximum length of an entry in bytes.
 const MaxLine = 64 << 10
 
-// Segment is the name of the file that holds entries first to last of a chain,
-// below the folder of that chain's name. A compressed segment has the suffix .gz as well.
+// Segment returns the name of the file that contains entries first to last, within its chain's
+// directory. A compressed segment also has the suffix .gz.
 func Segment(first, last uint64) string { return fmt.Sprintf("%d-%d.ndjson", first, last) }
 
-// Segments is a chain as far as it is in segment files.
+// Segments summarizes the verified segment files of one chain.
 type Segments struct {
 	Chain    string
 	Files    int
 	FirstSeq uint64
 	LastSeq  uint64
-	LastHash string // 64 hex digits; the first entry in the host's store names it
-	// Genesis says that the first entry begins the chain, which needs the name of
-	// the trust domain.
-	Genesis bool
+	LastHash string // 64 hex digits; the oldest entry in the host's store links to it
+	Genesis  bool   // entry 1 is present and was verified against the trust domain
 }
 
 type segment struct {
@@ -39,11 +37,10 @@ type segment struct {
 	first, last uint64
 }
 
-// VerifySegments checks every segment file below dir: a folder of one chain, or of
-// folders of chains. Each file holds the entries that its name says, each entry
-// continues the one before, and the files of a chain continue one another without
-// gaps. With the trust domain's name, entry 1 has to begin the chain; without it
-// (empty) that is not checked. An error is a [*Fault], or the file system's.
+// VerifySegments verifies the segment files and evidence archives in dir, which is one chain's
+// directory or a parent of several. Each file must contain the entries that its name specifies,
+// and each chain must be linked without gaps. Unless trustDomain is empty, entry 1 must link to
+// the genesis hash. An error is a [*Fault] or a file system error.
 func VerifySegments(dir fs.FS, trustDomain string) ([]Segments, error) {
 	chains := map[string][]segment{}
 	err := fs.WalkDir(dir, ".", func(name string, d fs.DirEntry, err error) error {

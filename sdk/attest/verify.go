@@ -10,58 +10,55 @@ import (
 	"time"
 )
 
-// A Page is one report as a host has sent it, and its signature. An attestation is
-// one page or, when the host said where to go on, several.
+// A Page is one report, exactly as the host sent it, with its signature. An attestation has one
+// or more pages.
 type Page struct {
-	Name      string // for errors, such as a file's
+	Name      string // used in errors, such as the file name
 	Report    []byte
 	Signature []byte
 }
 
-// Options say what an attestation is checked against.
+// Options holds the values that an attestation is verified against.
 type Options struct {
-	// Key is the signer's, from whom the verifier trusts: never from the reply.
+	// Key is the signer's public key, and is required. Get it from a source that you trust,
+	// never from the response that contains the report.
 	Key ed25519.PublicKey
-	// Service and Nonce are what was asked for; nil = anything.
+	// Service and Nonce must match the reports, unless they are nil.
 	Service, Nonce *string
-	// Seen is what was verified of this chain before; nil = nothing is remembered.
-	// Which chain it is says the first page, see [Parse].
+	// Seen is the chain's last checkpoint, or nil. Use [Parse] to find a page's chain.
 	Seen *Seen
-	// AllowGap accepts a report that begins after what was seen, or, when nothing was and
-	// it was not asked for from a time on, after the beginning of its chain: the entries
-	// before it are not checked. Without it that is a fault.
+	// AllowGap accepts missing entries before the first report: after the checkpoint or,
+	// without a checkpoint or a start time, after the beginning of the chain. They are not
+	// verified.
 	AllowGap bool
 }
 
-// A Result is what a verified attestation shows.
+// A Result summarizes a verified attestation. Its fields correspond to those of [Report].
 type Result struct {
 	TrustDomain string
 	Service     string
 	Nonce       string
-	IssuedMS    int64 // of the last page
+	IssuedMS    int64 // of the last page, in Unix milliseconds
 	KeyID       string
 	Pages       int
-	FirstSeq    uint64 // 0 when there is no entry
+	FirstSeq    uint64 // 0 if there are no entries
 	LastSeq     uint64
-	Entries     uint64
+	Entries     uint64 // number of entries on all pages
 	Gaps        uint64
 	Head        Head // of the last page
 	Older       *Older
 	Decisions   []Decisions
-	Checked     []string // what holds, a sentence each
-	NotProvable []string // what this attestation does not show, a sentence each
-	Now         Seen     // what to remember
+	Checked     []string // what was verified, one sentence each
+	NotProvable []string // what this attestation cannot prove, one sentence each
+	Now         Seen     // the checkpoint for the next verification
 
 	// References to evidence whose file [VerifyDir] verified, or did not find.
 	Evidence, MissingEvidence uint64
 }
 
-// Verify checks an attestation: for each page the signature with the key of the
-// options, the layout, the counts, then of each entry its number, that it names the
-// hash of the one before, and its hash, and last the head; that the pages continue
-// one another; that they continue what was seen; and that no call was allowed into
-// a region outside those allowed. An error is a [*Fault] and names the first entry
-// that does not hold.
+// Verify verifies each page's signature, layout, entries and head, that the pages continue each
+// other and the checkpoint, and that no call was allowed outside its permitted regions. An
+// error is a [*Fault] that identifies the first invalid entry.
 func Verify(pages []Page, o Options) (*Result, error) {
 	if len(pages) == 0 {
 		return nil, &Fault{Cause: "no reports found"}

@@ -15,7 +15,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
-// Client is connected to the hosts of one deployment. Close it when done.
+// Client is a connection to the hosts of one deployment. Create it with [Dial], share it within
+// the process, and close it when you are done.
 type Client struct {
 	opts     *options
 	hosts    []*host
@@ -46,13 +47,13 @@ type host struct {
 	doubted context.CancelFunc
 }
 
-// MaxHosts is how many hosts a target may name.
+// MaxHosts is the maximum number of addresses in a target: 16.
 const MaxHosts = hosts.Most
 
-// Dial makes a client for the hosts in target: host:port, or several, separated by
-// commas, of one deployment: they share a store. It does not wait for a connection,
-// so a program starts also when no host can be reached; Service.Ready waits. Clients
-// of one process share one connection to each host. ctx is for the call only.
+// Dial returns a client for target, a comma-separated list of the host:port addresses of hosts
+// that share a store. It fails on an invalid target or option, but does not wait for a
+// connection; use [Service.Ready] for that. Canceling ctx later does not affect the client.
+// Clients in one process share their connections, unless they have credentials or a dialer.
 func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("dial %s: %w", target, err)
@@ -90,13 +91,12 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	return c, nil
 }
 
-// ParseTarget returns the addresses that a target names, each once, in its order.
-// The error says what is allowed and reads on after the name of whatever holds the
-// target.
+// ParseTarget validates a target for [Dial] and returns its distinct addresses in order. The
+// error message has no subject, so prefix it with the name of your flag or setting.
 func ParseTarget(target string) ([]string, error) { return hosts.Parse(target) }
 
-// Service returns the service of that name and begins to watch it. The same name
-// gives the same Service. A name that cannot be one is refused by Ready and Pick.
+// Service returns the named service and watches it until the client is closed. Repeated calls
+// return the same value. If the name is invalid, the service's methods return the error.
 func (c *Client) Service(serviceName string) *Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,14 +119,14 @@ func (c *Client) Service(serviceName string) *Service {
 	return s
 }
 
-// Stats are counts since the client was made.
+// Stats holds counters since the client was created.
 type Stats struct {
-	Reported        uint64 // items that a host acknowledged
-	Dropped         uint64 // items that were not sent: queues were full, or a host refused them
-	AttributeErrors uint64 // attributes of another type than a targeting rule asks for
+	Reported        uint64 // report items, such as outcomes and exposures, that a host acknowledged
+	Dropped         uint64 // report items lost because a queue was full or a host rejected them
+	AttributeErrors uint64 // attributes whose type did not suit a targeting rule
 }
 
-// Stats returns what was reported and lost so far.
+// Stats returns the current counters.
 func (c *Client) Stats() Stats {
 	r := c.reporter.Stats()
 	out := Stats{Reported: r.Reported, Dropped: r.Dropped}
@@ -142,9 +142,9 @@ func (c *Client) Stats() Stats {
 // by side. What is left of two seconds is for ending streams and connections.
 const closeTimeout = 1750 * time.Millisecond
 
-// Close deregisters the client's endpoints, sends what was not reported yet and
-// ends the client, all within 2 s whatever hosts do. Services go on deciding by the snapshot they
-// have. The error says what could not be delivered.
+// Close deregisters the client's endpoints, flushes pending reports and disconnects. It returns
+// within 2 s, with an error if something could not be delivered. Services keep routing by their
+// last snapshot. Further calls do nothing.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.closed {
@@ -195,9 +195,8 @@ func (c *Client) releaseHosts() (first error) {
 	return first
 }
 
-// Explain decides a request on a snapshot and says what each stage saw, by the
-// code that serves requests. It needs no client. An error means that a client
-// would refuse the snapshot.
+// Explain routes a request by a snapshot and returns a trace of each stage. It needs no client
+// or host, and ignores the checksum. It returns an error if the snapshot is invalid.
 func Explain(snapshot *donav1.ConfigSnapshot, req Request) (*decide.Trace, error) {
 	return decide.Explain(snapshot, req)
 }

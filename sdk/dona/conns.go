@@ -172,15 +172,3 @@ func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBat
 	}
 	return ack, err
 }
-
-// sleep waits for d and reports whether ctx still lives.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

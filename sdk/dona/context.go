@@ -4,10 +4,8 @@ import "context"
 
 type requestKey struct{}
 
-// NewContext returns a context that carries what decisions for calls under it
-// depend on. The adapters that pick for each call read it there: donagrpc and
-// Transport. Unlike those of a Request given to Pick, its slices must not be
-// changed any more.
+// NewContext returns a context that carries req. [Client.Transport] and package donagrpc use it
+// to route the calls made with that context. Do not modify req's slices afterwards.
 func NewContext(ctx context.Context, req Request) context.Context {
 	return context.WithValue(ctx, requestKey{}, req)
 }

@@ -1,41 +1,27 @@
-// Package dona is the SDK for applications: it discovers the endpoints of a
-// service, decides for each request which variant and endpoint serve it, and
-// reports what came of it. There is no proxy in between: a decision reads memory
-// and makes no call.
+// Package dona is the Go SDK for applications. It discovers a service's endpoints, evaluates
+// flags, picks a variant and an endpoint for each request, and reports the outcome. Decisions
+// read an in-memory snapshot that a host (a control-plane server) keeps up to date; they make
+// no network call. Create a [Client] with [Dial], then use:
 //
-// A Client watches each service that it is asked for and keeps the newest
-// snapshot, of which hosts send what changed; Service.Pick decides on it; Pick.Done says how the call went. When no
-// host can be reached, decisions go on with the last good snapshot, from memory or
-// after a restart from disk, and are marked stale. Client.Register announces an
-// endpoint of one's own, Client.Transport is an http.RoundTripper to services by
-// name, and Client.Ingress brings HTTP requests from outside to services by an
-// operator's rules. Package donagrpc does for gRPC what Transport does for HTTP.
+//   - [Client.Transport] to call services over HTTP, or package donagrpc for gRPC;
+//   - [Service.Pick] to choose an endpoint for any other protocol;
+//   - [Service.Flag] to evaluate a flag, or package donaof for OpenFeature;
+//   - [Client.Register] to register your own endpoint;
+//   - [Client.Ingress] to route external HTTP and gRPC requests to services.
 //
-//	client, err := dona.Dial(ctx, "127.0.0.1:7600")
-//	checkout := client.Service("checkout")
-//	err = checkout.Ready(ctx)
-//	pick, err := checkout.Pick(ctx, dona.Request{Unit: userID})
-//	// call pick.Endpoint.Address …
-//	pick.Done(dona.Outcome{Success: true, Latency: took})
+// Everything is safe for concurrent use unless its documentation states otherwise.
 //
-// # Several hosts
+// # Host failures
 //
-// Hosts that share a store are one deployment, and Dial takes the addresses of all
-// of them. A client begins at a random one and keeps what it does on that one for as
-// long as it works: its watches, its registrations and its reports. One that fails
-// is left for another within half a second, and asked less and less while it stays
-// away. One that stands still is found when it leaves a report without an answer for
-// 10 s, and by pings after 40 s. When no other is there, waits follow full jitter up to 30 s; they begin anew
-// only when a stream did what it is for, not when a connection stands.
+// Pass Dial the addresses of all hosts that share a store. The client starts at a random host
+// and uses it for watches, registrations and reports. If that host fails, the client moves to
+// another within 0.5 s. It detects an unresponsive host after 10 s if a report is pending, and
+// otherwise within 40 s. Registrations move with it, and a resent report counts once.
 //
-// A client never goes back: a host that has an older snapshot than the client holds
-// is told so, and the client takes another host or, when there is none, waits on
-// the stream until this one has caught up. Decisions go on by the newer snapshot,
-// marked stale. A snapshot is made of one host's frames alone. A report is sent
-// again as it was, with its sequence, so that it counts once wherever it arrives. A
-// registration moves under its endpoint id, and hosts go by the newest stream.
-//
-// Everything in the package is safe for concurrent use unless it says otherwise.
+// While no host is reachable, the client reconnects with jittered backoff of up to 30 s.
+// Decisions use the last valid snapshot, from memory or the disk cache, and are marked stale.
+// The same applies while the hosts have only older data: the client never loads an older
+// snapshot than the one it has.
 package dona
 
 import (
@@ -49,23 +35,23 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
-// Request, Attribute, Endpoint and Kind are those of the decision core.
+// Request and decision types. Their fields and methods are documented in package [decide].
 type (
-	// Request is what a decision depends on besides the snapshot.
+	// Request holds the inputs of a decision: targeting key, attributes and allowed regions.
 	Request = decide.Request
-	// Attribute is a fact about a request that targeting rules look at.
+	// Attribute is a named request value for targeting rules. See [String].
 	Attribute = decide.Attribute
-	// Endpoint is an instance that can serve requests.
+	// Endpoint is an instance of a service.
 	Endpoint = decide.Endpoint
-	// Kind says what decided the variant.
+	// Kind identifies what selected the variant, or why none was selected.
 	Kind = decide.Kind
-	// DeniedError says that residency left no endpoint.
+	// DeniedError means that data residency rules exclude every endpoint.
 	DeniedError = decide.DeniedError
-	// UnavailableError says that nothing usable is left for another reason.
+	// UnavailableError means that no endpoint is usable, for a reason other than residency.
 	UnavailableError = decide.UnavailableError
 )
 
-// The kinds of decision.
+// The kinds of decision; see [decide.Kind].
 const (
 	KindFlagTargeting = decide.KindFlagTargeting
 	KindFlagRollout   = decide.KindFlagRollout
@@ -76,7 +62,7 @@ const (
 	KindLastResort    = decide.KindLastResort
 )
 
-// String returns a text attribute.
+// String returns a string attribute.
 func String(name, value string) Attribute { return decide.String(name, value) }
 
 // Int returns an integer attribute.
@@ -88,25 +74,24 @@ func Float(name string, value float64) Attribute { return decide.Float(name, val
 // Bool returns a boolean attribute.
 func Bool(name string, value bool) Attribute { return decide.Bool(name, value) }
 
-// ErrNoData says that no snapshot of the service is there yet: no host answered
-// and none is on disk.
+// ErrNoData means that the service has no snapshot yet, from a host or from the disk cache.
 var ErrNoData = errors.New("no data")
 
-// ErrClosed says that the client was closed.
+// ErrClosed means that the client or registration is closed.
 var ErrClosed = errors.New("client is closed")
 
-// Decision says what was decided and why.
+// Decision describes which variant was selected for a request, and why.
 type Decision struct {
 	Kind          Kind
 	Variant       string        // empty when there is no endpoint
 	Flag          string        // the deciding flag, or empty
-	Reason        donav1.Reason // of the flag or weight; unspecified without a variant
-	ConfigVersion uint64        // of the snapshot that decided
-	Stale         bool          // no host confirms the snapshot at the moment
+	Reason        donav1.Reason // why the flag or weight applied; unspecified without a variant
+	ConfigVersion uint64        // version of the snapshot that was used
+	Stale         bool          // the client is not in sync with any host
 }
 
-// Pick is a decision for one request. It is a value; call Done once on one copy of
-// it when the call has ended, so that its endpoint is not counted as busy.
+// Pick is the endpoint selected for one request. It counts as a call in flight until you call
+// Done, Abandon or Cancel. Do that on one copy only. It is not safe for concurrent use.
 type Pick struct {
 	Endpoint Endpoint
 	Decision Decision
@@ -119,19 +104,18 @@ type Pick struct {
 	_       [12]byte // a multiple of 16 bytes is copied without overlapping moves, which stall
 }
 
-// Outcome says how a call went.
+// Outcome is the result of a call. Rollouts and outlier ejection use it.
 type Outcome struct {
-	Success bool
-	// Latency is how long the call took; 0 = not measured. It is reported with a
-	// resolution of about 3 %. Under the strategy peak-ewma further picks go by it:
-	// whoever leaves it out there gets least connections.
+	Success bool // false counts against the endpoint and its variant
+	// Latency is the call's duration, reported with a resolution of about 3%; 0 = not measured.
+	// Without it, the peak-ewma strategy behaves like least-connections.
 	Latency time.Duration
 	// Code is the gRPC or HTTP status as text ("OK", "503"), at most 32 bytes.
 	Code string
 }
 
-// Done ends the call: the endpoint has one request less in flight, and the outcome
-// is queued for the host. It never blocks and does nothing the second time.
+// Done ends the call and queues its outcome for the host. It never blocks, and does nothing if
+// the pick has already ended.
 func (p *Pick) Done(o Outcome) {
 	if p.load == nil {
 		return
@@ -184,7 +168,7 @@ func init() {
 	flight.LastResorts = func(service any) []flight.LastResort { return service.(*Service).lastResorts() }
 }
 
-// Cancel ends a pick that was not used: nothing is reported.
+// Cancel ends a pick whose request was never sent. No outcome is reported.
 func (p *Pick) Cancel() {
 	if p.load != nil {
 		p.load.End()

@@ -9,27 +9,26 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// ErrNoFlag says that a service has no flag of that name.
+// ErrNoFlag means that the service has no flag with that key.
 var ErrNoFlag = decide.ErrNoFlag
 
-// ErrUnit says that a unit is longer than 1,024 bytes or has a zero byte.
+// ErrUnit means that a request's Unit is longer than 1,024 bytes or contains a zero byte.
 var ErrUnit = bucket.ErrUnit
 
-// Evaluation is what one flag gives a request, whatever other flags and the weights
-// give it.
+// Evaluation is the result of one flag, independent of other routing flags and of the weights.
 type Evaluation struct {
-	Variant       string        // empty when the flag gives none that can serve
+	Variant       string        // empty if the flag selects no usable variant
 	Reason        donav1.Reason // TARGETING_MATCH, SPLIT, DEFAULT, DISABLED or ERROR
-	Everyone      bool          // no rule decided, and the flag gives the variant to all others
-	Ruled         bool          // the flag has rules
-	Problem       string        // what is wrong, with REASON_ERROR
-	Broken        bool          // it is that this client cannot follow the flag
-	ConfigVersion uint64        // of the snapshot
-	Stale         bool          // no host confirms the snapshot at the moment
-	Value         *Value        // of a value flag; its methods accept nil, as in e.Value.Bool(false)
+	Everyone      bool          // no rule matched, and all such requests get this variant
+	Ruled         bool          // the flag has targeting rules or prerequisites
+	Problem       string        // the cause of REASON_ERROR
+	Broken        bool          // the error is that this client cannot evaluate the flag's definition
+	ConfigVersion uint64        // version of the snapshot that was used
+	Stale         bool          // the client is not in sync with any host
+	Value         *Value        // value flags only; its methods accept nil, as in e.Value.Bool(false)
 }
 
-// Value is the value of a value flag.
+// Value is the value of a value flag. Its methods are documented at [decide.Value].
 type Value = decide.Value
 
 // FlagFingerprints maps each flag to a number that changes when a new snapshot can change
@@ -41,11 +40,9 @@ func (s *Service) FlagFingerprints() map[string]uint64 {
 	return nil
 }
 
-// Flag evaluates one flag, for applications that ask what is switched on without
-// making a call. A routing flag does not return a variant that is quarantined or has no
-// eligible endpoint. Exposures are recorded for requests with a
-// unit; nothing else is. The error is ErrNoFlag, ErrNoData, or says what is wrong
-// with the unit.
+// Flag evaluates one flag without blocking, and records an exposure if the request has a unit.
+// A routing flag never returns a variant that is quarantined or has no eligible endpoint.
+// Errors include [ErrNoFlag], [ErrNoData] and [ErrUnit].
 func (s *Service) Flag(ctx context.Context, key string, req Request) (Evaluation, error) {
 	if err := ctx.Err(); err != nil {
 		return Evaluation{}, err

@@ -54,7 +54,7 @@ func (i *Ingress) Ready(ctx context.Context) error {
 	}
 }
 
-// Table returns the rules in use; without any before Ready.
+// Table returns the rules in use. It is empty before Ready, and with IngressConfig.Service.
 func (i *Ingress) Table() *ingress.Table {
 	if r := i.routes.Load(); r != nil {
 		return r.table
@@ -62,9 +62,8 @@ func (i *Ingress) Table() *ingress.Table {
 	return &ingress.Table{}
 }
 
-// Problem says why the rules could not be read the last time, or which of them
-// are wrong; nil when all is well. Requests go on by the last rules that were
-// read.
+// Problem returns the reason why the rules could not be refreshed or some are invalid, or nil.
+// Requests continue to use the last rules that were loaded.
 func (i *Ingress) Problem() error {
 	if i.only != nil {
 		return i.only.service.Status().Problem
@@ -100,7 +99,7 @@ func (i *Ingress) follow(ctx context.Context) {
 			}
 			avoid, wait = h.place, min(wait, retry.Next(c.another(h)))
 		}
-		if !sleep(ctx, wait) {
+		if !backoff.Sleep(ctx, wait) {
 			return
 		}
 	}
@@ -224,7 +223,7 @@ func (i *Ingress) poll(ctx context.Context, api donav1.ControlPlaneClient) ([]*d
 	}
 	var rules []*donav1.Ingress
 	for n, name := range services {
-		if n > 0 && !sleep(ctx, readPause) {
+		if n > 0 && !backoff.Sleep(ctx, readPause) {
 			return nil, ctx.Err()
 		}
 		reply, err := ask(ctx, api.GetStatus, &donav1.GetStatusRequest{Service: name})

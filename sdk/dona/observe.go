@@ -10,38 +10,34 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// Observer sees what a client decides and what came of it, for telemetry; package
-// donaotel has one. Its methods are called by whoever picks, so they must be fast,
-// must not block and must be safe for concurrent use.
+// Observer receives decisions and outcomes for telemetry; package donaotel implements it. Its
+// methods run on the request path, so they must not block and must be safe for concurrent use.
 type Observer interface {
-	// Decided is called after each decision. What it returns is called when the pick
-	// ends, with used false when it was cancelled or abandoned;
-	// nil = nobody wants to know. It is
-	// not called when the decision is an error.
+	// Decided is called after each routing decision. If the decision has no error and ended is
+	// not nil, ended is called when the pick ends; used is false after Cancel or Abandon.
 	Decided(ctx context.Context, o Observation) (ended func(o Outcome, used bool))
 	// Evaluated is called after each Service.Flag that found the flag.
 	Evaluated(ctx context.Context, service string, configVersion uint64, unitDigest string, f FlagGave)
 }
 
-// Observation is a decision as an Observer sees it.
+// Observation describes a routing decision to an [Observer].
 type Observation struct {
 	Service    string
 	Decision   Decision
-	Endpoint   Endpoint // empty with an error
-	Err        error
-	UnitDigest string     // hex of the unit's SHA-256, as in exposures; empty without a unit
-	Flags      []FlagGave // flags evaluated for it: of those that gave nothing, among the first 64
+	Endpoint   Endpoint   // zero if Err is set
+	Err        error      // why no endpoint was selected
+	UnitDigest string     // SHA-256 of the unit in hex, as in exposures; empty without a unit
+	Flags      []FlagGave // the flags that did not match (among the first 64), then the deciding flag
 }
 
-// FlagGave is what a flag gave.
+// FlagGave is the result of one flag, as reported to an [Observer].
 type FlagGave struct {
 	Flag    string
 	Variant string // empty = none
 	Reason  donav1.Reason
 }
 
-// WithObserver sets who sees decisions. Each then costs what the observer does, and
-// memory; without one it costs nothing.
+// WithObserver sets an observer, which adds its own time and some allocations to each decision.
 func WithObserver(o Observer) Option { return func(opts *options) { opts.observer = o } }
 
 // observe tells the observer of a decision. It gets copies: nothing of a request is

@@ -18,7 +18,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
-// Option changes how a client is made.
+// Option configures a client; pass it to [Dial].
 type Option func(*options)
 
 type options struct {
@@ -38,51 +38,44 @@ type options struct {
 	random        func() float64
 }
 
-// WithTransportCredentials sets how connections are secured; plaintext without it.
-// A client with it shares no connection with other clients.
+// WithTransportCredentials sets the credentials for host connections. The default is plaintext.
 func WithTransportCredentials(c credentials.TransportCredentials) Option {
 	return func(o *options) { o.credentials, o.private = c, true }
 }
 
-// WithIdentity secures connections with mTLS: each new one shows the SVID that the source
-// has then, and the other side has to be a host of the same trust domain. The source is
-// an identity.Rotating, a svidfile.Source, or any of go-spiffe's. A client with it
-// shares no connection with other clients.
+// WithIdentity uses mTLS for host connections. Each new connection presents the source's
+// current SVID, and the server must be a host in the same trust domain. The source can be an
+// [identity.Rotating], a svidfile.Source or a go-spiffe X509Source.
 func WithIdentity(source identity.Source) Option {
 	return WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(source)))
 }
 
-// WithDialer replaces how connections are opened. A client with it shares no
-// connection with other clients.
+// WithDialer sets the function that opens host connections. The default uses TCP.
 func WithDialer(dial func(ctx context.Context, address string) (net.Conn, error)) Option {
 	return func(o *options) { o.dialer, o.private = dial, true }
 }
 
-// WithTrustDomain names the trust domain of the hosts. The last good snapshots are
-// then kept in $XDG_CACHE_HOME/dona/<trust domain>/<service>.
-//
-// Without a trust domain nothing says which deployment a file belongs to, so
-// nothing is kept on disk unless WithCacheDir names a folder.
+// WithTrustDomain enables the disk cache in dona/<domain> below $XDG_CACHE_HOME, or else below
+// [os.UserCacheDir]. The domain keeps deployments apart; it does not enable mTLS.
 func WithTrustDomain(domain string) Option { return func(o *options) { o.trustDomain = domain } }
 
-// WithCacheDir keeps the last good snapshots in dir, one file per service. Clients
-// and processes of the same deployment may share it.
+// WithCacheDir enables the disk cache in dir, so that the process can start while no host is
+// reachable. It overrides [WithTrustDomain]. Processes of one deployment can share dir.
 func WithCacheDir(dir string) Option { return func(o *options) { o.cacheDir = dir } }
 
-// WithoutCache keeps nothing on disk.
+// WithoutCache disables the disk cache, regardless of other options. It is off by default.
 func WithoutCache() Option { return func(o *options) { o.noCache = true } }
 
-// WithCaller says on behalf of which service and region this process calls. Either
-// may be empty.
+// WithCaller sets this process's own service and region, which hosts use for discovery access
+// control and in reports. Either may be empty.
 func WithCaller(service, region string) Option {
 	return func(o *options) { o.callerService, o.callerRegion = service, region }
 }
 
-// WithReportInterval sets how long outcomes are gathered before they are sent; 1 s
-// without it, at least 10 ms.
+// WithReportInterval sets how often outcomes are sent. The default is 1 s, the minimum 10 ms.
 func WithReportInterval(d time.Duration) Option { return func(o *options) { o.interval = d } }
 
-// WithLogger sets where the client logs; nowhere without it.
+// WithLogger sets the logger. By default the client does not log.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 // WithStreamGrace closes streams once their variant has been quarantined or without

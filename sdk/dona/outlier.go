@@ -16,11 +16,11 @@ import (
 // moves traffic between variants. The endpoints of a canary are not ejected during its
 // rollout. Zero fields have their defaults.
 type OutlierConfig struct {
-	Disabled            bool
-	ConsecutiveFailures int           // that eject an endpoint; default 5
-	BaseDuration        time.Duration // of the first ejection, doubled for each repeat; default 10 s
-	MaxDuration         time.Duration // default 5 min, or BaseDuration if that is longer
-	MaxPercent          int           // of a variant's endpoints, at least one but never all; default 50
+	Disabled            bool          // turns ejection off
+	ConsecutiveFailures int           // failures in a row before ejection; default 5
+	BaseDuration        time.Duration // length of the first ejection, doubled for each repeat; default 10 s
+	MaxDuration         time.Duration // longest ejection; default 5 min, or BaseDuration if that is longer
+	MaxPercent          int           // share of a variant that may be ejected, at least one but never all; default 50
 }
 
 // WithOutlierEjection configures outlier ejection, which is on by default.

@@ -22,17 +22,17 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
-// OwnEndpoint is an endpoint that this process offers.
+// OwnEndpoint describes an endpoint to register. The first four fields are required.
 type OwnEndpoint struct {
-	Service  string
-	ID       string // unique in the service; keep it over restarts
-	Address  string // host:port where it takes requests
-	Variant  string
-	Region   string // may be empty
-	Zone     string // may be empty
-	Labels   map[string]string
-	Capacity uint32 // requests it can have in flight; 0 = not said
-	Failed   bool   // initial state; see Registration.SetFailed
+	Service  string            // 1 to 63 characters from a-z, 0-9 and -
+	ID       string            // unique within the service; keep it across restarts
+	Address  string            // host:port at which clients reach the endpoint
+	Variant  string            // the version that the endpoint runs, such as "v2"
+	Region   string            // used for data residency
+	Zone     string            // the endpoint's group in load-balancing plans
+	Labels   map[string]string // passed to strategy plugins
+	Capacity uint32            // maximum concurrent requests; 0 = unknown
+	Failed   bool              // initial state; see Registration.SetFailed
 }
 
 func (e *OwnEndpoint) check() error {
@@ -65,8 +65,8 @@ const defaultHeartbeat = 5 * time.Second
 // host keeps its lease, however long the outage was.
 const maxRegisterBackoff = 3 * time.Second
 
-// Registration announces an endpoint for as long as it is open: it beats at the
-// cadence that the host asks for and comes back by itself when a stream breaks.
+// Registration keeps an endpoint registered until it is closed. It sends heartbeats at the
+// interval that the host requests, and reconnects automatically.
 type Registration struct {
 	client   *Client
 	endpoint OwnEndpoint
@@ -90,10 +90,9 @@ type Registration struct {
 	problem     error
 }
 
-// Register announces an endpoint and keeps it announced until Close of the
-// registration or of the client. It does not wait for a host: an application
-// starts also when none can be reached; Registration.Wait waits. An error means
-// that the endpoint is described wrongly. ctx is for the call only.
+// Register registers an endpoint until the registration or the client is closed. It fails if e
+// is invalid or the client is closed, but does not wait for a host; use [Registration.Wait] for
+// that. Canceling ctx later does not affect the registration.
 func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("register %s: %w", e.ID, err)
@@ -116,8 +115,8 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 	return r, nil
 }
 
-// Wait waits until a host has accepted the endpoint for the first time. The error
-// says why none has.
+// Wait blocks until a host has accepted the endpoint for the first time. It returns an error if
+// a host rejects the endpoint as invalid, the registration is closed or ctx is done.
 func (r *Registration) Wait(ctx context.Context) error {
 	select {
 	case <-r.accepted:
@@ -140,24 +139,24 @@ func (r *Registration) Wait(ctx context.Context) error {
 	}
 }
 
-// Problem returns why the endpoint is not registered at the moment, nil when it is
-// or nothing was tried yet.
+// Problem returns the reason why the endpoint is not registered. It returns nil while the
+// endpoint is registered, and until the first attempt has failed.
 func (r *Registration) Problem() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.problem
 }
 
-// LeaseID returns the lease of the current stream, or the last one; empty before
-// the first acceptance.
+// LeaseID returns the ID of the most recent lease, or "" until a host has accepted the
+// endpoint.
 func (r *Registration) LeaseID() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.leaseID
 }
 
-// SetLoad says how busy the endpoint is: utilization from 0 to 1 (0 = not said)
-// and the requests in flight. The next heartbeat carries it.
+// SetLoad sets the load that heartbeats report: utilization from 0 to 1 (0 = unknown) and the
+// number of requests in flight.
 func (r *Registration) SetLoad(utilization float64, inFlight uint32) {
 	if math.IsNaN(utilization) {
 		utilization = 0

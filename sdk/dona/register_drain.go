@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/internal/backoff"
 )
 
 const (
@@ -63,7 +64,7 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 		st, err := r.drainStatus(ctx, h)
 		switch {
 		case status.Code(err) == codes.Unimplemented:
-			if sleep(ctx, drainDelay) {
+			if backoff.Sleep(ctx, drainDelay) {
 				return r.Problem()
 			}
 		case errors.Is(err, ErrClosed), status.Code(err) == codes.PermissionDenied:
@@ -79,7 +80,7 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 			}
 			last = st
 		}
-		if !sleep(ctx, drainPoll) {
+		if !backoff.Sleep(ctx, drainPoll) {
 			if last == nil {
 				return context.Cause(ctx)
 			}

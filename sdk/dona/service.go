@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
-// Service decides for the requests to one service.
+// Service routes requests and evaluates flags for one service. Get it from [Client.Service].
 type Service struct {
 	client  *Client
 	name    string
@@ -71,9 +71,11 @@ func (w *watchStatus) trouble() error {
 // Name returns the name of the service.
 func (s *Service) Name() string { return s.name }
 
-// Pick decides one request. It makes no call and does not wait: without any
-// snapshot it fails with ErrNoData; see Ready. When nothing may or can serve, the
-// error is a *DeniedError or *UnavailableError and the Pick holds the Decision.
+// Pick selects an endpoint for a request without blocking. End the pick with [Pick.Done].
+//
+// It returns [ErrNoData] before the first snapshot (see [Service.Ready]) and [ErrUnit] for an
+// invalid unit. If no endpoint is eligible, the error is a [*DeniedError] or an
+// [*UnavailableError], and the Pick contains only the Decision.
 func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) {
 	// Request and Pick are large. This wrapper is inlined, which saves copying them.
 	err = s.pickInto(ctx, &req, &pick)
@@ -177,7 +179,8 @@ func (s *Service) failover(ctx context.Context, req Request, from Decision, leav
 	return pick, res.Err
 }
 
-// Explain decides a request on the current snapshot and says what each stage saw.
+// Explain routes a request by the current snapshot and returns a trace of each stage. Nothing
+// is reported. It returns [ErrNoData] before the first snapshot.
 func (s *Service) Explain(req Request) (*decide.Trace, error) {
 	st := s.current.Load()
 	if st == nil {
@@ -199,9 +202,9 @@ func (s *Service) noData() error {
 // diskGrace is how long Ready prefers a host's answer to a snapshot from disk.
 const diskGrace = 100 * time.Millisecond
 
-// Ready waits until the service can decide. A snapshot from disk counts when no
-// host answered within 100 ms. Note that a host may know a service without
-// endpoints: then Pick is unavailable, but Ready is done.
+// Ready waits for the first snapshot, which may have no endpoints. If one is loaded from the
+// disk cache, Ready waits up to 100 ms more for a host. If ctx is done before there is any
+// snapshot, the error wraps [ErrNoData].
 func (s *Service) Ready(ctx context.Context) error {
 	if s.refused != nil {
 		return s.refused
@@ -231,10 +234,9 @@ func (s *Service) Ready(ctx context.Context) error {
 	return nil
 }
 
-// Changed returns a channel that is closed when the service next decides by another
-// snapshot, when that becomes stale or is confirmed again, and when an attempt to
-// get the first one has failed. Who asks for the channel first and looks then
-// misses nothing.
+// Changed returns a channel that is closed at the next change: a new snapshot, a change of
+// staleness, or a failed attempt to get the first snapshot. To miss no change, get the channel
+// before you read the service's state.
 func (s *Service) Changed() <-chan struct{} {
 	s.telling.Lock()
 	defer s.telling.Unlock()
@@ -267,18 +269,18 @@ func (s *Service) Endpoints() ([]Endpoint, error) {
 	return out, nil
 }
 
-// Status is what a service works with at the moment.
+// Status describes a service's snapshot and its connection to a host.
 type Status struct {
-	Version    uint64    // of the snapshot; 0 = none
-	Endpoints  int       // in it
-	Stale      bool      // no host confirms it now
-	StaleSince time.Time // when the last host was lost, or for a snapshot from disk when it was saved
-	FromDisk   bool      // no host has confirmed it since this process began
-	Host       string    // the host that serves the watch, or empty
-	Problem    error     // why there is no watch, or a snapshot of a host or from disk was refused; nil when all is well
+	Version    uint64    // snapshot version; 0 = none
+	Endpoints  int       // number of endpoints in the snapshot
+	Stale      bool      // the client is not in sync with any host
+	StaleSince time.Time // when the client lost its host, or when a cached snapshot was saved
+	FromDisk   bool      // the snapshot is from the disk cache, and no host has confirmed it yet
+	Host       string    // address of the host that serves the watch, or empty
+	Problem    error     // why the watch is down or a snapshot was rejected; nil if healthy
 }
 
-// Status returns what the service works with.
+// Status returns the current status.
 func (s *Service) Status() Status {
 	st, w := s.current.Load(), s.changed.Load()
 	out := Status{Host: w.host, Problem: w.trouble(), FromDisk: w.fromDisk}

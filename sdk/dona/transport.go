@@ -8,13 +8,12 @@ import (
 	"time"
 )
 
-// TransportConfig says how a transport decides and calls. The zero value takes what
-// a decision depends on from the request's context; see NewContext.
+// TransportConfig configures [Client.Transport]. The zero value is ready to use.
 type TransportConfig struct {
-	// Request says what the decision for an HTTP request depends on. Tried
-	// endpoints are added to its answer. nil = what NewContext put in the context.
+	// Request returns the routing inputs for an HTTP request; nil = [FromContext] of its
+	// context. The transport adds the endpoints already tried.
 	Request func(*http.Request) Request
-	// Base makes the calls to the endpoints; nil = one of its own without proxies.
+	// Base sends the requests; nil = a new transport with a 5 s dial timeout and no HTTP proxy.
 	Base http.RoundTripper
 	// Timeout limits the wait for response headers, and for more of a body that is
 	// not a stream. Upload progress restarts it. It is checked every 100 ms and
@@ -26,18 +25,18 @@ type TransportConfig struct {
 	Failure func(*http.Response) bool
 }
 
-// Transport makes an http.RoundTripper for requests to services by name: a request
-// for http://checkout/pay goes to the endpoint that the service checkout decides
-// for it, with checkout as its Host header. A request that cannot be sent, and a
-// safe one that gets no answer, is sent to another endpoint, up to 3 attempts in
-// all, unless its body was read and it has no GetBody; see Service.Failover. Every
-// attempt is reported. For https, an *http.Transport without a ServerName accepts
-// a certificate for the service name or for the endpoint's address.
+// Transport returns an [http.RoundTripper] that treats the URL's host as a service name: a
+// request for http://checkout/pay goes to an endpoint of checkout, with that Host header. For
+// https, an *http.Transport without a ServerName accepts a certificate for the service name or
+// the endpoint's address.
 //
-// A service is watched from the first request to it until the client is closed, so
-// hosts of URLs must not come from outside. The error of a request that nothing may
-// or can serve is a *DeniedError or *UnavailableError. The first request to a
-// service waits up to 2 s for its snapshot.
+// A request that could not be sent, or a safe request that got no response, fails over to
+// another endpoint (see [Service.Failover]), unless its body was read and it has no GetBody.
+// There are up to 3 attempts, and each is reported. If no endpoint is eligible, the error is a
+// [*DeniedError] or an [*UnavailableError].
+//
+// The first request to a service waits up to 2 s for its snapshot and starts a watch that lasts
+// until the client is closed, so do not take service names from user input.
 func (c *Client) Transport(config TransportConfig) http.RoundTripper {
 	if config.Request == nil {
 		config.Request = func(r *http.Request) Request { return FromContext(r.Context()) }

@@ -82,7 +82,7 @@ func (s *Service) watch(ctx context.Context) {
 		}
 		s.client.opts.log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
 		// A host that sent damage is there and can send the whole snapshot soon.
-		if !sleep(ctx, retry.Next(full || s.client.another(h))) {
+		if !backoff.Sleep(ctx, retry.Next(full || s.client.another(h))) {
 			return
 		}
 	}
@@ -280,7 +280,7 @@ func (s *Service) keep(ctx context.Context) {
 			return
 		}
 		save()
-		if !sleep(ctx, saveEvery) {
+		if !backoff.Sleep(ctx, saveEvery) {
 			return
 		}
 	}

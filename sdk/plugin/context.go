@@ -31,8 +31,8 @@ func fromContext(ctx context.Context) *call {
 	return c
 }
 
-// Logger returns a logger whose lines reach the host's log with the plugin's
-// name, and with the instance and rollout of the call. It never is nil.
+// Logger returns a logger that writes to the host's log, with the plugin's name and the call's
+// instance and rollout. Outside a call it returns a logger that discards everything.
 func Logger(ctx context.Context) hclog.Logger {
 	c := fromContext(ctx)
 	if c == nil || c.logger == nil {
@@ -49,8 +49,8 @@ func Logger(ctx context.Context) hclog.Logger {
 	return l
 }
 
-// Instance returns the instance that is called: one configured use of the
-// plugin. One process serves many. Empty outside of a call.
+// Instance returns the ID of the call's instance, or "" outside a call. An instance is one use
+// of the plugin with one configuration; a process serves many.
 func Instance(ctx context.Context) string {
 	if c := fromContext(ctx); c != nil {
 		return c.instance
@@ -58,7 +58,7 @@ func Instance(ctx context.Context) string {
 	return ""
 }
 
-// RolloutID returns the rollout an analysis is for, empty for other calls.
+// RolloutID returns the ID of the rollout that an analysis call is for, or "" for other calls.
 func RolloutID(ctx context.Context) string {
 	if c := fromContext(ctx); c != nil {
 		return c.rolloutID
@@ -66,9 +66,9 @@ func RolloutID(ctx context.Context) string {
 	return ""
 }
 
-// Config returns the configuration of the instance that is called, and whether
-// it has one of type T: the type that the plugin's Configure takes. The value
-// is shared by all calls of the instance and must not be changed.
+// Config returns the configuration of the call's instance. T must be the parameter type of the
+// plugin's Configure method; otherwise, and outside a call, Config returns false. The
+// instance's calls share the value, so do not modify it.
 func Config[T any](ctx context.Context) (T, bool) {
 	if c := fromContext(ctx); c != nil {
 		if config, ok := c.config.(T); ok {

@@ -1,29 +1,22 @@
-// Package plugin is for authors of Dodona plugins: it turns one function into
-// a whole plugin process.
+// Package plugin is the Go SDK for writing Dodona plugins. Wrap a function with [Analysis],
+// [Strategy] or [Probe], and pass the result to [Serve]:
 //
 //	func main() {
-//		plugin.Serve(plugin.Analysis("always", "0.1.0", evaluate))
+//		plugin.Serve(plugin.Analysis("error-rate", "0.1.0", evaluate))
 //	}
 //
-//	func evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
-//		return &pluginv1.EvaluateReply{Value: 0.2, HasValue: true, Detail: "p99 0.2 s"}, nil
-//	}
+// The host starts the program and calls it over gRPC on a private Unix socket. Serve handles
+// the handshake, mutual TLS, message limits, panics, logging, draining and shutdown. Calls are
+// concurrent, up to [MaxConcurrency]. Test a plugin with package plugins/plugintest.
 //
-// The host starts the process, speaks gRPC with it over a private unix socket
-// and ends it. [Serve] does all of that on the plugin's side: the handshake,
-// mutual TLS, message limits, recovery from panics, draining, the end of the
-// process when the host is gone, and logs. Authors need to see neither
-// go-plugin nor gRPC.
+// For configuration or lifecycle hooks, pass a value to [AnalysisOf], [StrategyOf] or [ProbeOf]
+// instead. It can have these optional methods:
 //
-// What a plugin can do beyond its one function is found by what the value given
-// to [AnalysisOf], [StrategyOf] or [ProbeOf] has:
-//
-//   - Configure(ctx, T) error: the plugin takes a configuration of struct type
-//     T. The JSON Schema of T is what operators' configurations are checked
-//     against. During a call, [Config] returns that of the instance called.
-//   - Health(ctx) error: asked every few seconds; an error takes the plugin out
-//     of use until it is nil again.
-//   - Drain(ctx) error: called once before the process ends.
-//
-// Calls run concurrently, at most [MaxConcurrency] at once.
+//   - Configure(ctx, T) error validates a configuration. T is a struct or a pointer to one,
+//     and its JSON Schema is derived from its json and jsonschema tags: fields without
+//     omitempty are required, and unknown fields are rejected. During a call, get the value
+//     with [Config].
+//   - Health(ctx) error is polled every 5 s, with a 2 s timeout. The plugin receives no calls
+//     while it returns an error.
+//   - Drain(ctx) error is called once before the process exits.
 package plugin

@@ -18,9 +18,8 @@ import (
 // SDKVersion is reported to the host with every description.
 const SDKVersion = "0.1.0"
 
-// AnalysisFunc measures one signal of a canary. It must return when ctx ends.
-// An error, and an empty reply, mean that nothing was measured: the rollout
-// waits, it is never promoted on them.
+// AnalysisFunc measures one signal of a canary. It must return when ctx is done. An error or a
+// nil or empty reply counts as MISSING: the rollout waits and is not promoted.
 type AnalysisFunc func(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error)
 
 // Evaluate calls f.
@@ -28,8 +27,9 @@ func (f AnalysisFunc) Evaluate(ctx context.Context, req *pluginv1.EvaluateReques
 	return f(ctx, req)
 }
 
-// StrategyFunc turns candidates into a plan. The same request must give the
-// same plan, and it must return when ctx ends (after 250 ms by default).
+// StrategyFunc compiles candidates into a load-balancing plan. The same request must produce
+// the same plan. It must return when ctx is done, by default after 250 ms + 30 µs per
+// candidate.
 type StrategyFunc func(ctx context.Context, req *pluginv1.CompileRequest) (*pluginv1.CompileReply, error)
 
 // Compile calls f.
@@ -37,10 +37,9 @@ func (f StrategyFunc) Compile(ctx context.Context, req *pluginv1.CompileRequest)
 	return f(ctx, req)
 }
 
-// ProbeFunc makes one check of a proxy or an endpoint. ctx ends at the timeout of
-// the check: a target that has not answered by then is a FAILURE of class
-// TIMEOUT. An error, and a nil reply, say that the check itself did not work and
-// nothing about the target: INCONCLUSIVE.
+// ProbeFunc checks a proxy or an endpoint once. ctx expires at the check's timeout; report that
+// as FAILURE with class TIMEOUT. An error or a nil reply counts as INCONCLUSIVE and does not
+// affect the target's health. If the reply has no Latency, the call's duration is used.
 type ProbeFunc func(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error)
 
 // Check calls f.
@@ -48,23 +47,23 @@ func (f ProbeFunc) Check(ctx context.Context, req *pluginv1.CheckRequest) (*plug
 	return f(ctx, req)
 }
 
-// Evaluator is what [AnalysisOf] makes a plugin of.
+// Evaluator is an analysis implementation for [AnalysisOf]; see [AnalysisFunc].
 type Evaluator interface {
 	Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error)
 }
 
-// Compiler is what [StrategyOf] makes a plugin of.
+// Compiler is a strategy implementation for [StrategyOf]; see [StrategyFunc].
 type Compiler interface {
 	Compile(ctx context.Context, req *pluginv1.CompileRequest) (*pluginv1.CompileReply, error)
 }
 
-// Checker is what [ProbeOf] makes a plugin of.
+// Checker is a probe implementation for [ProbeOf]; see [ProbeFunc].
 type Checker interface {
 	Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error)
 }
 
-// A Plugin is a description and an implementation, ready for [Serve]. Making
-// one does no work: schemas and services are made when it is served.
+// A Plugin is a definition to pass to [Serve], which validates it. Its name must match
+// [a-z0-9][a-z0-9-]{0,62}, and its version must be a semantic version such as 1.2.3.
 type Plugin struct {
 	kind        pluginv1.Kind
 	name        string
@@ -76,20 +75,20 @@ type Plugin struct {
 	register    func(*grpc.Server)
 }
 
-// An Option adds to what a plugin says of itself.
+// An Option sets part of the description that a plugin reports to the host.
 type Option func(*Plugin)
 
-// Summary is one line on what the plugin does, at most 256 bytes.
+// Summary sets a one-line description of at most 256 bytes.
 func Summary(line string) Option { return func(p *Plugin) { p.summary = line } }
 
-// MaxConcurrency is how many calls the host may have in flight, 1 to 1,024;
-// 64 without it. More wait in the host.
+// MaxConcurrency limits the calls in flight; the host queues the rest. The default is 64, and
+// the value is clamped to between 1 and 1,024.
 func MaxConcurrency(calls int) Option {
 	return func(p *Plugin) { p.concurrency = uint32(min(max(calls, 1), wire.MaxConcurrency)) }
 }
 
-// OwnVerdict says that an analysis decides PASS and BREACH itself, so that a
-// query for it needs no bound.
+// OwnVerdict declares that an analysis returns PASS or BREACH itself, so that its queries need
+// no threshold.
 func OwnVerdict() Option {
 	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityVerdict) }
 }
@@ -100,42 +99,36 @@ func Preflight() Option {
 	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityPreflight) }
 }
 
-// Analysis makes an analysis plugin of a function. name is
-// [a-z0-9][a-z0-9-]{0,62}, version a semantic version.
+// Analysis defines an analysis plugin from a function. See [Plugin] for name and version.
 func Analysis(name, version string, evaluate AnalysisFunc, options ...Option) *Plugin {
 	return AnalysisOf(name, version, evaluate, options...)
 }
 
-// AnalysisOf makes an analysis plugin of a value; see the package comment for
-// what else it may have.
+// AnalysisOf is like [Analysis] for a value, which can also have Configure, Health and Drain.
 func AnalysisOf(name, version string, impl Evaluator, options ...Option) *Plugin {
 	return define(pluginv1.Kind_KIND_ANALYSIS, name, version, impl, func(s *grpc.Server) {
 		pluginv1.RegisterAnalysisServer(s, analysisServer{impl: impl})
 	}, options)
 }
 
-// Strategy makes a strategy plugin of a function. name is
-// [a-z0-9][a-z0-9-]{0,62}, version a semantic version.
+// Strategy defines a strategy plugin from a function. See [Plugin] for name and version.
 func Strategy(name, version string, compile StrategyFunc, options ...Option) *Plugin {
 	return StrategyOf(name, version, compile, options...)
 }
 
-// StrategyOf makes a strategy plugin of a value; see the package comment for
-// what else it may have.
+// StrategyOf is like [Strategy] for a value, which can also have Configure, Health and Drain.
 func StrategyOf(name, version string, impl Compiler, options ...Option) *Plugin {
 	return define(pluginv1.Kind_KIND_STRATEGY, name, version, impl, func(s *grpc.Server) {
 		pluginv1.RegisterStrategyServer(s, strategyServer{impl: impl})
 	}, options)
 }
 
-// Probe makes a probe plugin of a function. name is [a-z0-9][a-z0-9-]{0,62},
-// version a semantic version.
+// Probe defines a probe plugin from a function. See [Plugin] for name and version.
 func Probe(name, version string, check ProbeFunc, options ...Option) *Plugin {
 	return ProbeOf(name, version, check, options...)
 }
 
-// ProbeOf makes a probe plugin of a value; see the package comment for what else
-// it may have.
+// ProbeOf is like [Probe] for a value, which can also have Configure, Health and Drain.
 func ProbeOf(name, version string, impl Checker, options ...Option) *Plugin {
 	return define(pluginv1.Kind_KIND_PROBE, name, version, impl, func(s *grpc.Server) {
 		pluginv1.RegisterProbeServer(s, probeServer{impl: impl})

@@ -31,11 +31,12 @@ const (
 	lifelineGrace    = 50 * time.Millisecond
 )
 
-// Serve runs the plugin until the host ends it, and ends the process. It is the
-// last statement of main. With --describe it prints what Describe would answer
-// as JSON, and needs no host for it. With --attach it serves until it is
-// interrupted, and prints with which flag a host for development uses this
-// process: that is for debuggers.
+// Serve runs the plugin and exits the process when the host stops it or disappears. Call it
+// last in main. It exits with status 1 if the definition is invalid, and with 2 if the program
+// was not started by a host, except with one of these arguments:
+//
+//	--describe  prints the plugin's description as JSON
+//	--attach    serves until interrupted, for debuggers, and prints how to attach a dev host
 func Serve(p *Plugin) {
 	os.Exit(serve(p, os.Args[1:]))
 }

@@ -7,10 +7,9 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
-// NewServer returns a gRPC server with the plugin's services behind the same
-// guard as in a process of its own. It is for tests that serve a plugin on a
-// listener in their own process; programs call [Serve]. logger takes the
-// plugin's log, nil drops it. The error says what is wrong with the definition.
+// NewServer returns a gRPC server for the plugin, with the same limits and panic recovery as
+// [Serve]. Use it to serve a plugin inside a test process. A nil logger discards the log. It
+// returns an error if the definition is invalid.
 func NewServer(p *Plugin, logger hclog.Logger) (*grpc.Server, error) {
 	config, err := newConfigurer(p.impl)
 	if err != nil {

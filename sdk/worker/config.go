@@ -22,44 +22,40 @@ import (
 // ProtocolVersion is the version of the worker protocol that this package speaks.
 const ProtocolVersion = 1
 
-// DefaultSafetyMargin is how long after its snapshot became stale a worker may have
-// things running, where neither the host nor the configuration says.
+// DefaultSafetyMargin applies if neither the host nor [Config.SafetyMargin] specifies a margin.
 const DefaultSafetyMargin = 10 * time.Second
 
-// Config says who a worker is and whom it asks.
+// Config configures a [Worker]. Target, ClusterID, WorkerID and InstanceID are required.
 type Config struct {
-	// Target is host:port of a control-plane host, or several of one deployment, separated
-	// by commas.
+	// Target is a comma-separated list of the host:port addresses of one deployment's hosts.
 	Target string
 
-	ClusterID  string // of the deployment: a snapshot of another one is refused
+	ClusterID  string // must match cluster.id in the pool configuration
 	WorkerID   string // the logical node; a second process with it replaces the first
-	InstanceID string // this process
+	InstanceID string // unique for each process start
 	Zone       string // may be empty
-	Build      string // for people; may be empty
-	// MaxConnections is how much this worker takes at once; 0 = it does not say.
+	Build      string // human-readable version; may be empty
+	// MaxConnections is the worker's connection limit, as reported to the host; 0 = unknown.
 	MaxConnections uint32
 
 	// Credentials secure the connections; nil = plaintext, for loopback.
 	Credentials credentials.TransportCredentials
-	// Dialer replaces how connections are opened; nil = by TCP.
+	// Dialer opens host connections; nil = TCP.
 	Dialer func(ctx context.Context, address string) (net.Conn, error)
 
-	// SafetyMargin is the longest time between Stale and Ended; 0 = what the host says. It
-	// shortens what the host says and never lengthens it: the host gives the proxies to
-	// others then.
+	// SafetyMargin limits the time from Stale to Ended; 0 = the host's value. It can only
+	// shorten that value, because the host then reassigns the proxies.
 	SafetyMargin time.Duration
-	// Own is where this worker listens itself: no target policy lets anybody there.
+	// Own lists this worker's own listeners, which every target policy denies.
 	Own target.Own
 
-	// OnView is called after each swap and before the snapshot is acknowledged, with the
-	// View before (nil at first) and the one now. It delays the acknowledgement, so it is
-	// fast. nil = nobody.
+	// OnView, if set, is called with the previous View (nil at first) and the new one. It
+	// delays the snapshot's acknowledgement, so it must return quickly.
 	OnView func(old, now *View)
-	// OnState is called when the State changes, one call at a time. nil = nobody.
+	// OnState, if set, is called when the State changes. Calls are not concurrent.
 	OnState func(State)
 
-	Log *slog.Logger // nil = nowhere
+	Log *slog.Logger // nil = no logging
 
 	random func() float64 // in [0, 1), for waits; nil = random
 }

@@ -1,16 +1,13 @@
-// Package worker is the client of the egress plane for whoever leads requests through
-// upstream proxies; the gateway is one. It keeps a session with a control-plane host, has
-// the proxies that this worker owns as a [View] that is read by one atomic load, picks
-// among them, and reports what they are used for.
+// Package worker is the client of the egress plane, for programs that forward requests through
+// upstream proxies. proxy-gateway is built on it.
 //
-// The data goes round like this: a session registers and watches snapshots; each one is
-// validated, compiled into a View, swapped in, and only then acknowledged. A request finds
-// its [Routing] in the View and picks: that reserves a place on a proxy and gives a
-// [Lease], to be activated when it is used and released when it is not any more. Places
-// taken are reported every few seconds, outcomes in batches.
+// [Worker.Run] keeps a session with a host. It validates each snapshot, compiles it into a
+// [View], activates the View and then acknowledges the snapshot. For each request, find the
+// routing rule with [Worker.Route] and reserve a slot on a proxy with [Worker.Pick]. Check the
+// target with Routing.Policy, connect with package upstream, then release the [Lease] and call
+// [Worker.Report]. Slot usage and outcomes are sent to the host in the background.
 //
-// Hosts may be away. What a View allows ends by this process's monotonic clock: past the
-// snapshot's validity nothing is picked, past the age at which it is stale nothing is to
-// be accepted, and a safety margin later what still runs is to be closed; see [State].
-// Nothing is written to disk, and nobody else is asked instead.
+// Snapshots are kept only in memory and expire by the process's monotonic clock. While no host
+// is available, the worker stops picking proxies, and you must then stop accepting requests and
+// close the remaining connections; see [State].
 package worker

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/dodona-project/dodona/sdk/internal/backoff"
 )
 
 // leaveStall is how long Leave waits while reports fail. It outlasts one call's timeout and
@@ -28,7 +30,7 @@ func (w *Worker) Leave(ctx context.Context) error {
 		case w.now()-last > int64(leaveStall):
 			return fmt.Errorf("no host accepted a report for %v", leaveStall)
 		}
-		if !sleep(ctx, leastInterval) {
+		if !backoff.Sleep(ctx, leastInterval) {
 			return ctx.Err()
 		}
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// MaxOutcomes is how many outcomes wait to be sent: what does not fit is dropped and
-	// counted, so that no request ever waits for a host.
+	// MaxOutcomes is the capacity of the outcome queue. Further outcomes are dropped and
+	// counted.
 	MaxOutcomes = 65_536
 
 	maxBatches  = 16                     // in one call
@@ -27,7 +27,7 @@ const (
 	maxHostName = 253
 )
 
-// Outcome is what became of one attempt through a proxy.
+// Outcome is the result of one attempt through a proxy.
 type Outcome struct {
 	ProxyID    string
 	Routing    string
@@ -35,7 +35,7 @@ type Outcome struct {
 	Success    bool
 	Class      controlplanev1.ErrorClass
 	Latency    time.Duration
-	Status     int // of HTTP; what is none, as the reply of a SOCKS5 proxy, is left out
+	Status     int // HTTP status; other values, such as SOCKS5 reply codes, are omitted
 	TargetHost string
 	At         time.Time // zero = now
 
@@ -57,7 +57,7 @@ type outcomes struct {
 
 const firstRing = 1024
 
-// Report notes an outcome. It never waits for a host.
+// Report queues an outcome for the host. It never blocks on the network.
 func (w *Worker) Report(o Outcome) {
 	if o.At.IsZero() {
 		o.At = time.Now()

@@ -12,14 +12,13 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
-// Why there is nothing to pick.
+// Errors from [Worker.Pick] and [Worker.PickProxy].
 var (
-	// ErrNoView says that there is no snapshot, or that it is not valid any more.
+	// ErrNoView means that there is no snapshot, or that it has expired.
 	ErrNoView = errors.New("no valid snapshot")
-	// ErrNoProxy says that the routing has no proxy that can be used now.
+	// ErrNoProxy means that the routing has no usable proxy.
 	ErrNoProxy = errors.New("no usable proxy")
-	// ErrFull says that each proxy of the routing that can be used is used as much as it may
-	// be: one that is released can be picked.
+	// ErrFull means that all usable proxies are at capacity. Retry after a lease is released.
 	ErrFull = errors.New("all proxies are at capacity")
 )
 
@@ -65,9 +64,8 @@ func (s *slots) get(id string) *slot {
 	return one
 }
 
-// Lease is a place on a proxy: reserved by a pick, active once it is used, free again
-// once it is released. One goroutine has it at a time. A copy of a Lease is the same
-// place: release one of them.
+// Lease is a slot on a proxy, from the pick until Release. It is not safe for concurrent use.
+// Copies refer to the same slot, so release only one of them.
 type Lease struct {
 	Proxy   *Proxy
 	Routing *Routing
@@ -84,7 +82,7 @@ const (
 	active
 )
 
-// Activate turns the reservation into a use.
+// Activate marks the reserved slot as in use.
 func (l *Lease) Activate() {
 	if l.state == reserved {
 		l.Proxy.slot.active.Add(1)
@@ -92,7 +90,7 @@ func (l *Lease) Activate() {
 	}
 }
 
-// Release gives the place back. Only the first call counts.
+// Release frees the slot. Further calls do nothing.
 func (l *Lease) Release() {
 	s := l.Proxy.slot
 	switch l.state {
@@ -107,7 +105,7 @@ func (l *Lease) Release() {
 	}
 }
 
-// Observe notes how long the proxy took to answer, for plans that choose by that.
+// Observe records the proxy's response time for latency-based plans.
 func (l *Lease) Observe(took time.Duration, success bool) { l.Proxy.slot.load.Observe(took, success) }
 
 // admission is whether a proxy may be used.
@@ -133,10 +131,9 @@ func (p *Proxy) admit(now int64) admission {
 	return admitted
 }
 
-// Pick reserves a place on a proxy of a routing, by its plan. key is of Routing.Key;
-// proxies whose ids are in tried are left out. It goes by the current View, in which the
-// routing is found again by its name. It waits for nothing and allocates nothing. The error
-// is ErrNoView, ErrNoProxy or ErrFull.
+// Pick reserves a slot on the proxy that the routing's plan selects in the current View. key is
+// the result of [Routing.Key], and tried lists the IDs of proxies to skip. It does not block or
+// allocate. The error is [ErrNoView], [ErrNoProxy] or [ErrFull].
 func (w *Worker) Pick(r *Routing, key uint64, tried []string) (Lease, error) {
 	for {
 		v, r, now, err := w.current(r)
@@ -153,8 +150,8 @@ func (w *Worker) Pick(r *Routing, key uint64, tried []string) (Lease, error) {
 	}
 }
 
-// PickProxy reserves a place on one proxy of a routing, whatever the plan says: for a
-// client that stays with it. It is Pick otherwise.
+// PickProxy is like [Worker.Pick] for one specific proxy of the routing, as in a sticky
+// session.
 func (w *Worker) PickProxy(r *Routing, id string) (Lease, error) {
 	for {
 		v, r, now, err := w.current(r)

@@ -98,7 +98,7 @@ func (w *Worker) supervise(ctx context.Context) error {
 		}
 		if ctx.Err() == nil {
 			w.config.Log.Warn("session ended", "error", err)
-			sleep(ctx, retry.Next(errors.Is(err, errGone) || w.another(h)))
+			backoff.Sleep(ctx, retry.Next(errors.Is(err, errGone) || w.another(h)))
 		}
 	}
 	return nil

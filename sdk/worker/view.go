@@ -24,9 +24,8 @@ import (
 // never is an instant that does not come.
 const never = int64(math.MaxInt64)
 
-// View is a snapshot as requests use it. It is immutable, and safe for concurrent use;
-// what changes with each request is on the slots, which outlive it. Instants in it are
-// nanoseconds of the worker's monotonic clock.
+// View is a compiled snapshot. It is immutable and safe for concurrent use. Slot counts belong
+// to the Worker and carry over between Views.
 type View struct {
 	content    *content
 	received   int64
@@ -38,7 +37,7 @@ type View struct {
 	skipped    []error
 }
 
-// Version is the snapshot's.
+// Version returns the snapshot's version.
 func (v *View) Version() uint64 { return v.content.version }
 
 // Epoch is the ownership epoch of the snapshot.
@@ -47,11 +46,11 @@ func (v *View) Epoch() uint64 { return v.content.epoch }
 // Proxies returns how many proxies of the snapshot can be used.
 func (v *View) Proxies() int { return len(v.proxies) }
 
-// Proxy returns a proxy by its id; nil = it is not in the View.
+// Proxy returns the proxy with this ID, or nil if it is not in the View.
 func (v *View) Proxy(id string) *Proxy { return v.proxies[id] }
 
-// Skipped says which proxies of the snapshot cannot be used, and why: a proxy without
-// its credential is left out, and the others are not.
+// Skipped returns an error for each proxy that was left out of the View, for example because
+// its credential is missing.
 func (v *View) Skipped() []error { return v.skipped }
 
 // Proxy is an upstream proxy in a View.
@@ -65,14 +64,14 @@ type Proxy struct {
 	ID                string
 	Upstream          string
 	CredentialVersion uint32
-	Via               upstream.Proxy // how to get there; it has the password
+	Via               upstream.Proxy // address and credentials, including the password
 	Labels            map[string]string
 
 	health controlplanev1.Health
 	denied []string
 }
 
-// Routing says for which requests, and how, proxies are chosen.
+// Routing is a rule that matches requests and determines how proxies are selected for them.
 type Routing struct {
 	Name          string
 	OnUnavailable controlplanev1.OnUnavailable
@@ -80,7 +79,7 @@ type Routing struct {
 	Resolve       controlplanev1.Resolve // REMOTE or PINNED
 	Stickiness    *controlplanev1.Stickiness
 	Policy        *target.Policy
-	BanStatuses   []uint32      // response statuses that rest a proxy for this routing
+	BanStatuses   []uint32      // response statuses that suspend a proxy for this routing
 	BanDuration   time.Duration // 0 = the worker decides
 
 	view    *View
@@ -114,14 +113,14 @@ func (r *Routing) ProxyIDs() []string {
 	return ids
 }
 
-// Request is what a routing is found by, and a key made of.
+// Request holds the inputs of routing rules and consistent hashing.
 type Request struct {
 	Target   target.Target
 	Method   string // CONNECT for a tunnel
 	Client   string // the authenticated client's name, empty for none
 	ClientIP string
-	Sticky   string                   // what belongs together, if the client says so
-	Header   func(name string) string // nil = there are none
+	Sticky   string                   // the client's sticky session key; may be empty
+	Header   func(name string) string // returns a request header; may be nil
 }
 
 // Route returns the first routing that matches, nil when none does.
@@ -142,8 +141,8 @@ func (r *Routing) matches(q *Request) bool {
 		(r.hosts.Empty() || r.hosts.Has(q.Target))
 }
 
-// Key is what a consistent hash chooses by: requests with the same key go to the same
-// proxy. 0 = there is none.
+// Key returns the request's hash for [Worker.Pick]. It returns 0 if the plan does not use
+// consistent hashing or the request lacks the hashed value.
 func (r *Routing) Key(q *Request) uint64 {
 	if r.hash == nil {
 		return 0

@@ -17,23 +17,24 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/link"
 )
 
-// State is what a worker may do, by the age of its snapshot.
+// State determines what a worker may do. It depends on the age of the snapshot.
 type State uint8
 
 // The states, in the order of an outage.
 const (
-	Starting State = iota // no snapshot yet: nothing is accepted
+	Starting State = iota // no snapshot yet: accept no requests
 	Serving               // the snapshot is valid
-	Expired               // it is not: nothing can be picked, what runs goes on
-	Stale                 // it is older than the host allows: accept nothing, drain what runs
-	Ended                 // what still runs is to be closed: its proxies may be somebody else's soon
+	Expired               // the snapshot has expired: requests in flight continue; see Worker.InGrace for new ones
+	Stale                 // the snapshot exceeds the host's maximum age: accept no requests, and drain
+	Ended                 // close all remaining connections: the proxies may be reassigned
 )
 
 var stateNames = [...]string{"starting", "serving", "expired", "stale", "ended"}
 
+// String returns the state's name in lowercase.
 func (s State) String() string { return stateNames[min(int(s), len(stateNames)-1)] }
 
-// Worker has a session with a control plane. Its methods are safe for concurrent use.
+// Worker keeps a session with the control plane. It is safe for concurrent use.
 type Worker struct {
 	config Config
 	hosts  []*host
@@ -63,8 +64,8 @@ type host struct {
 	api     controlplanev1.WorkerControlPlaneClient
 }
 
-// New makes a worker. It does nothing until Run. The error names all that is wrong with
-// the configuration.
+// New returns a worker, which does not connect until Run. The error lists every invalid
+// setting.
 func New(config Config) (*Worker, error) {
 	addresses, err := config.fill()
 	if err != nil {
@@ -97,10 +98,10 @@ func (w *Worker) disconnect() (first error) {
 // now is the worker's monotonic clock.
 func (w *Worker) now() int64 { return int64(time.Since(w.base)) }
 
-// View returns the current snapshot, nil before the first. It may have ended: see State.
+// View returns the latest snapshot, or nil before the first. It may have expired; see State.
 func (w *Worker) View() *View { return w.view.Load() }
 
-// State is what the worker may do now.
+// State returns the current state.
 func (w *Worker) State() State {
 	s, _ := w.stateAt(w.now())
 	return s
@@ -155,14 +156,14 @@ func (w *Worker) watchState(ctx context.Context) {
 	}
 }
 
-// Drain says that this worker leaves: hosts assign it nothing new, and take back what it
-// has as it becomes unused. There is no way back.
+// Drain announces that the worker is shutting down. Hosts assign it no more proxies and reclaim
+// its proxies as they become idle. It cannot be undone.
 func (w *Worker) Drain() {
 	w.draining.Store(true)
 	signal(w.idle)
 }
 
-// InUse is how many places are reserved or active on all proxies together.
+// InUse returns the number of reserved and active slots on all proxies.
 func (w *Worker) InUse() int {
 	w.slots.mu.Lock()
 	defer w.slots.mu.Unlock()
@@ -174,12 +175,12 @@ func (w *Worker) InUse() int {
 	return sum
 }
 
-// Stats are counts since the worker was made.
+// Stats holds counters since the worker was created.
 type Stats struct {
-	Sessions uint64 // registered
-	Refused  uint64 // snapshots
-	Reported uint64 // outcomes that a host has
-	Dropped  uint64 // outcomes that found the queue full
+	Sessions uint64 // sessions registered
+	Refused  uint64 // snapshots rejected
+	Reported uint64 // outcomes that a host accepted
+	Dropped  uint64 // outcomes lost because the queue was full
 }
 
 // Stats returns the counts so far.
@@ -188,10 +189,9 @@ func (w *Worker) Stats() Stats {
 	return Stats{Sessions: w.sessions.Load(), Refused: w.refused.Load(), Reported: reported, Dropped: dropped}
 }
 
-// Run keeps the session until ctx ends, and then returns nil once it told a host what
-// it uses. It is called once. An error is one that no retry changes: this worker's
-// identity, its cluster or its protocol is not what the host takes. The View goes on until
-// its times are over.
+// Run keeps the session until ctx is done, then sends a final usage report and returns nil.
+// Call it once. An error is permanent: the host rejected the worker's identity, cluster or
+// protocol version. The current View remains usable until it expires.
 func (w *Worker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
@@ -269,17 +269,5 @@ func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
-	}
-}
-
-// sleep waits for d and reports whether ctx still lives.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

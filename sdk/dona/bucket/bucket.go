@@ -1,19 +1,15 @@
-// Package bucket decides who is in a cohort, by the contract dona-bucket-v1: a
-// unit (a user, a session, a tenant) and a flag key give a bucket from 0 to
-// 9,999, and the unit is in the cohort of p percent iff its bucket is below
-// p*100. So cohorts nest: who is in at 10 % is in at 20 %, and going back to 10 %
-// brings the same people back. The SDK calls it for flags and variant weights,
-// the command line to show a bucket; other languages implement the same numbers.
+// Package bucket assigns units (targeting keys) to percentage cohorts, as specified by
+// dona-bucket-v1. The SDK calls it for flags and traffic splits; the host and the CLI call it
+// to validate units and show buckets. Clients in other languages must get the same numbers:
 //
 //	h = FNV-1a-64(unit || 0x00 || flag)
 //	h ^= h>>33; h *= 0xff51afd7ed558ccd; h ^= h>>33; h *= 0xc4ceb9fe1a85ec53; h ^= h>>33
 //	bucket = h mod 10000
 //
-// The finaliser is there because FNV-1a alone gives similarly named flags the
-// same cohort or a disjoint one instead of independent ones. Bytes are hashed as
-// they are: nothing is trimmed, folded or normalised.
-//
-// The package is pure and allocates nothing; all of it is safe for concurrent use.
+// A unit is in the cohort of p percent if its bucket is below p*100, so a larger cohort
+// contains every smaller one. The finalizer keeps the cohorts of similarly named flags
+// independent. Inputs are not normalized. The package does not allocate and is safe for
+// concurrent use.
 package bucket
 
 import (

@@ -1,7 +1,7 @@
 package decide
 
-// Attribute is one fact about a request that targeting rules can look at. Make it
-// with String, Int, Float or Bool; the zero value has no name and matches nothing.
+// Attribute is a named request value for targeting rules. Create it with [String], [Int],
+// [Float] or [Bool]. The zero value matches nothing.
 type Attribute struct {
 	name   string
 	kind   attributeKind
@@ -20,8 +20,7 @@ const (
 	attributeBool
 )
 
-// String returns a text attribute: what IN and NOT_IN compare with their values,
-// byte for byte.
+// String returns a string attribute. IN and NOT_IN compare it byte for byte.
 func String(name, value string) Attribute {
 	return Attribute{name: name, kind: attributeString, text: value}
 }

@@ -1,20 +1,16 @@
-// Package decide is the decision pipeline of the service plane: a pure function
-// from a snapshot and a request to an endpoint. Package dona calls it for every
-// request, the command line to explain a decision.
+// Package decide maps a snapshot and a request to an endpoint or a flag value. Package dona
+// calls it for every request and aliases its request, error and value types. The host and the
+// CLI call it to evaluate flags and explain decisions.
 //
-// Compile turns a snapshot into a Program: flat arrays, prepared rules, and for
-// each set of legal endpoints the tables to choose from. Deciding reads a Program
-// and nothing else. It takes no lock, allocates nothing, and costs the same at ten
-// thousand endpoints as at ten.
+// [Compile] turns a snapshot into a [Program]. A decision reads only the Program: it takes no
+// lock, does not allocate, and its cost does not depend on the number of endpoints. The stages:
 //
-// The stages, in order:
+//	residency  selects the eligible endpoints; later stages never relax it
+//	flags      the first flag, in key order, that selects a usable variant decides
+//	weights    otherwise a variant is chosen by the unit's bucket, or at random
+//	pick       the load-balancing plan chooses an endpoint of that variant
 //
-//	residency  which endpoints may serve the request at all; never relaxed later
-//	flags      in order of their keys: the first that gives a usable variant
-//	weights    among the variants with weight, by bucket or at random
-//	pick       one endpoint of the variant, by the plan
-//
-// A request that these leave without an endpoint goes to the snapshot's last resort.
+// If these leave no endpoint, the request goes to the snapshot's last resort.
 package decide
 
 import (
@@ -25,43 +21,41 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
-// Request is what a decision depends on besides the snapshot. Nothing of it is
-// kept: its slices may live on the caller's stack and be used again.
+// Request holds the inputs of a decision. All fields are optional. Decisions do not retain it,
+// so you can reuse its slices.
 type Request struct {
-	// Unit is who the request is for (a user, a session): the same unit gets the
-	// same variant and, under a plan that hashes by unit, the same endpoint while
-	// that has room. Empty is anonymous. At most 1,024 bytes, no zero byte.
+	// Unit is the targeting key, such as a user or session ID: at most 1,024 bytes, with no
+	// zero byte. The same unit gets the same variant and, if the plan hashes by unit, the same
+	// endpoint while that has capacity. Without a unit, weights apply at random.
 	Unit string
-	// Attributes are what targeting rules look at, and a plan that hashes by one.
-	// The first of a name counts.
+	// Attributes are the inputs of targeting rules and of plans that hash by an attribute. If a
+	// name is repeated, the first one is used.
 	Attributes []Attribute
-	// Regions, when not empty, are the only regions that may serve this request,
-	// on top of the service's own policy.
+	// Regions, if not empty, limits the request to these regions, in addition to the service's
+	// residency policy.
 	Regions []string
-	// IngressRegions, when not empty, are the only regions that the ingress rule
-	// allows by which the request came in, on top of all others.
+	// IngressRegions, if not empty, is a further limit, set from the matching ingress rule.
 	IngressRegions []string
-	// Tried are ids of endpoints that are left out, usually because an attempt on
-	// them failed.
+	// Tried lists the IDs of endpoints to skip, usually because an attempt on them failed.
 	Tried []string
-	// ID, when set, names this request in audit events. Events with an ID are not
-	// folded together. At most 128 bytes.
+	// ID identifies the request in audit events, which are then not aggregated. At most 128
+	// bytes.
 	ID string
 }
 
-// Kind says what decided the variant.
+// Kind identifies what selected the variant, or why none was selected.
 type Kind uint8
 
 // The kinds of decision.
 const (
 	KindNone          Kind = iota
-	KindFlagTargeting      // a targeting rule of a flag
-	KindFlagRollout        // the unit is in a flag's cohort
-	KindWeight             // the variant weights, or the endpoints' own when there are none
-	KindOnlyVariant        // no weights, and one variant that can serve
-	KindDenied             // residency left no endpoint
-	KindUnavailable        // nothing usable for another reason
-	KindLastResort         // no endpoint was eligible
+	KindFlagTargeting      // a flag's targeting rule matched
+	KindFlagRollout        // the unit is within a flag's percentage
+	KindWeight             // the traffic split or, without one, the endpoints' own weights
+	KindOnlyVariant        // there is no split, and only one variant can serve
+	KindDenied             // data residency rules exclude every endpoint
+	KindUnavailable        // no endpoint is usable, for another reason
+	KindLastResort         // no endpoint was eligible, so a last resort was used
 )
 
 var kindNames = [...]string{"none", "flag_targeting", "flag_rollout", "weight", "only_variant", "denied", "unavailable", "last_resort"}
@@ -74,13 +68,13 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Endpoint is an instance that can serve requests.
+// Endpoint is an instance of a service.
 type Endpoint struct {
-	ID      string
+	ID      string // unique within the service
 	Address string // host:port
-	Variant string
-	Region  string
-	Zone    string
+	Variant string // the version that the endpoint runs
+	Region  string // may be empty
+	Zone    string // may be empty
 }
 
 // Result is the outcome of one decision. When Err is not nil there is no

@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// DeniedError says that residency left no endpoint. It is shared by requests and
-// must not be changed.
+// DeniedError means that data residency rules exclude every endpoint. Requests share the value,
+// so do not modify it.
 type DeniedError struct {
 	Service   string
 	Policy    []string // regions of the service's policy; empty = any
-	RuleID    string   // of that policy
+	RuleID    string   // rule ID of that policy
 	Requested []string // regions of the request; empty = any
 	Ingress   []string // regions of the ingress rule; empty = any
-	Allowed   []string // in all of them
+	Allowed   []string // regions that all three lists allow
 }
 
-// Error names the regions in which an endpoint would have been legal.
+// Error names the regions that would have been allowed.
 func (e *DeniedError) Error() string {
 	if len(e.Allowed) > 0 {
 		return fmt.Sprintf("residency: no endpoint in %s (service %s)", strings.Join(e.Allowed, ", "), e.Service)
@@ -41,11 +41,11 @@ func (e *DeniedError) Error() string {
 	return fmt.Sprintf("residency: no endpoint in %s %s: no region is in %s (service %s)", all, strings.Join(lists, " and "), strings.TrimSuffix(all, " of"), e.Service)
 }
 
-// UnavailableError says that no endpoint is usable for another reason than
-// residency. It is shared by requests and must not be changed.
+// UnavailableError means that no endpoint is usable, for a reason other than data residency.
+// Requests share the value, so do not modify it.
 type UnavailableError struct {
 	Service string
-	Why     string
+	Why     string // human-readable cause
 }
 
 // Error names the service and the reason.

@@ -9,10 +9,10 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
-// Trace is what each stage of one decision saw, for people.
+// Trace is a human-readable record of one decision.
 type Trace struct {
 	Service string
-	Version uint64
+	Version uint64 // snapshot version
 	Stages  []Stage
 	Result  Explanation
 }
@@ -20,8 +20,8 @@ type Trace struct {
 // Stage is one stage of a decision.
 type Stage struct {
 	Name   string   // residency, flag <key>, weights, last resort, pick
-	Result string   // one line: what came out
-	Detail []string // what it was made of; may be empty
+	Result string   // one-line summary
+	Detail []string // the stage's inputs; may be empty
 }
 
 // Explanation is the outcome of an explained decision.

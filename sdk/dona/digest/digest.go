@@ -1,23 +1,16 @@
-// Package digest computes the checksum of a snapshot, digest format 1. The host
-// calls it when it builds a snapshot, a client when it received one; both must
-// come to the same 32 bytes, in any language, so the bytes that are hashed are
-// written here by explicit code and owe nothing to a protobuf library.
+// Package digest computes snapshot checksums in format 1. The host calls it when it builds a
+// snapshot, and the SDK when it receives one. A stub host in your tests needs only
+// [OfSnapshot].
 //
-// A snapshot is a set of items (an endpoint, a weight, a flag, …). Each item is
-// hashed on its own, the hashes are added up as 256-bit numbers modulo 2^256,
-// and the checksum is the hash of that sum and the number of items:
+// Every language must get the same result, so the hashed bytes do not depend on a protobuf
+// library. Each item of a snapshot, such as an endpoint or a flag, is hashed separately:
 //
 //	item     = SHA-256(u8 kind || u32be len(id) || id || SHA-256(canonical bytes))
 //	sum      = Σ item mod 2^256, big-endian
 //	checksum = SHA-256("dona-snapshot-v1" || u64be count || sum)
 //
-// A sum does not depend on an order and can be kept up to date at the cost of
-// what changed: subtract the old item, add the new one. It finds damage; it does
-// not commit anyone to a content, as a forger could search for another set with
-// the same sum.
-//
-// The package is pure: no I/O, no goroutines, safe for concurrent use except
-// that one Sum has one owner.
+// The sum is independent of order and can be updated incrementally. It detects corruption, but
+// not forgery. Everything is safe for concurrent use, except modifying a [Sum].
 package digest
 
 import (
@@ -36,7 +29,7 @@ const Size = sha256.Size
 
 const prefix = "dona-snapshot-v1"
 
-// Kind says what an item is. The numbers are part of the format.
+// Kind is the type of an item. The numbers are part of the format.
 type Kind uint8
 
 // The kinds of format 1. 1 to 6 are the service plane's, 11 to 14 the egress
@@ -66,8 +59,7 @@ func Item(kind Kind, id string, bytes []byte) [Size]byte {
 	return sha256.Sum256(buf)
 }
 
-// Sum is the sum of item hashes modulo 2^256. The zero value is the sum of
-// nothing. It is a plain value: copy it to keep an old one.
+// Sum is a sum of item hashes modulo 2^256. The zero value is empty. Copies are independent.
 type Sum struct {
 	limb [4]uint64 // little-endian order of limbs: limb[0] holds the lowest bits
 }
@@ -80,7 +72,7 @@ func (s *Sum) Add(item [Size]byte) {
 	}
 }
 
-// Remove takes back one item hash that was added before.
+// Remove subtracts an item hash that was added before.
 func (s *Sum) Remove(item [Size]byte) {
 	var borrow uint64
 	for i := range s.limb {

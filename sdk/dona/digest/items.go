@@ -12,9 +12,8 @@ func EndpointItem(e *donav1.Endpoint) [Size]byte {
 	return Item(KindEndpoint, e.GetId(), AppendEndpoint(stack[:0], e))
 }
 
-// WeightItem returns the item hash of the variant weight at index of its list.
-// The index is part of the identity: the order of the list decides who gets
-// which bucket.
+// WeightItem returns the item hash of the variant weight at index. The index is hashed too,
+// because the order of the weights determines which buckets each variant gets.
 func WeightItem(index uint32, w *donav1.VariantWeight) [Size]byte {
 	var stack [160]byte
 	id := binary.BigEndian.AppendUint32(stack[:0], index)
@@ -28,8 +27,7 @@ func FlagItem(f *donav1.FlagRule) [Size]byte {
 	return Item(KindFlag, f.GetFlag(), AppendFlag(nil, f))
 }
 
-// ResidencyItem returns the item hash of a residency policy. ok is false for an
-// absent or an empty one, which is no item.
+// ResidencyItem returns the item hash of a residency policy. ok is false if it is nil or empty.
 func ResidencyItem(r *donav1.ResidencyPolicy) (item [Size]byte, ok bool) {
 	b := AppendResidency(nil, r)
 	if len(b) == 0 {
@@ -38,8 +36,7 @@ func ResidencyItem(r *donav1.ResidencyPolicy) (item [Size]byte, ok bool) {
 	return Item(KindResidency, "", b), true
 }
 
-// PlanItem returns the item hash of a plan, its generation left out. ok is false
-// for an absent plan, which is no item.
+// PlanItem returns the item hash of a plan, excluding its generation. ok is false if p is nil.
 func PlanItem(p *donav1.Plan) (item [Size]byte, ok bool) {
 	if p == nil {
 		return item, false

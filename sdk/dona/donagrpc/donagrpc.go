@@ -1,23 +1,15 @@
-// Package donagrpc lets gRPC clients follow a service's decisions: with it a stock
-// grpc.NewClient for dona:///checkout sends each call to the endpoint that the
-// decision for that call gives, by flags, weights, residency and plan.
+// Package donagrpc routes gRPC calls through a [dona.Client]. After [Use], a connection to
+// dona:///checkout picks an endpoint of the service checkout for each call, by its flags,
+// weights, residency policy and load-balancing plan, and reports the call's outcome and
+// latency.
 //
-//	client, err := dona.Dial(ctx, "127.0.0.1:7600")
-//	donagrpc.Use(client, donagrpc.Config{})
-//	conn, err := grpc.NewClient("dona:///checkout", grpc.WithTransportCredentials(creds))
-//	ctx = dona.NewContext(ctx, dona.Request{Unit: userID})
-//	reply, err := pb.NewCheckoutClient(conn).Pay(ctx, order)
+// The balancer connects to every endpoint and skips those that are not connected. If all of a
+// variant's connections have failed, the call counts against that variant and fails over. An
+// endpoint that is removed gets no new calls, but its calls in flight finish.
 //
-// The resolver gives gRPC the endpoints of the newest snapshot; the balancer keeps
-// a connection to each and asks dona.Service.Pick for each call. An endpoint that
-// is not connected is left out as long as its variant has another one; if all its
-// connections have failed, the call counts against it and fails over. An endpoint that
-// leaves the snapshot gets no new calls, and those that run on its connection end
-// in peace. How a call went is reported with its latency.
-//
-// Retries are gRPC's own, by the retryPolicy of Config.ServiceConfig: the next
-// attempt goes to an endpoint that the call has not tried; when all were tried, to
-// any. The option grpc.WithDisableServiceConfig switches this package off.
+// To retry calls, put a retryPolicy in [Config.ServiceConfig]. Each attempt goes to an endpoint
+// that the call has not tried, if there is one. Do not use grpc.WithDisableServiceConfig, which
+// disables this package's balancer.
 package donagrpc
 
 import (
@@ -35,40 +27,36 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
-// Scheme is that of the targets: dona:///<service>.
+// Scheme is the URI scheme of targets, which have the form dona:///<service>.
 const Scheme = "dona"
 
-// Config says how calls are decided and judged. The zero value takes the request
-// from the context, as dona.NewContext put it there.
+// Config configures how calls are routed and classified. The zero value is ready to use.
 type Config struct {
-	// Request says what the decision for a call depends on; method is its full
-	// name, like /shop.Checkout/Pay. It may read the metadata that goes out with
-	// ctx. It is asked for each attempt and must not block. Tried endpoints are
-	// added to its answer, on a copy. nil = dona.FromContext.
+	// Request returns the routing inputs for a call; nil = [dona.FromContext]. method is the
+	// full name, such as /shop.Checkout/Pay, and ctx carries the outgoing metadata. It is
+	// called for each attempt and must not block. The balancer adds the endpoints already
+	// tried.
 	Request func(ctx context.Context, method string) dona.Request
-	// Failure reports whether an error that ended a call, never nil, counts against
-	// its endpoint. nil = when its code is UNKNOWN, DEADLINE_EXCEEDED,
-	// UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. A call that its caller
-	// cancelled is reported as abandoned.
+	// Failure reports whether a call's non-nil error counts against its endpoint; nil = the
+	// codes UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS do.
+	// A call that the caller canceled is reported as abandoned.
 	Failure func(error) bool
-	// ServiceConfig is a service config of gRPC as JSON, for retries and timeouts.
-	// It takes the place of grpc.WithDefaultServiceConfig, which gRPC ignores for
-	// these targets. It must not choose a balancer. Empty = none.
+	// ServiceConfig is an optional gRPC service config in JSON, for retries and timeouts. It
+	// must not select a balancer. gRPC ignores grpc.WithDefaultServiceConfig for these targets.
 	ServiceConfig string
 }
 
 // shared is what targets of this process go through that name no other builder.
 var shared atomic.Pointer[builder]
 
-// Use makes client the one by which connections of this process to
-// dona:///<service> decide. It counts for those that are made after it, and it is
-// the caller who closes client, after those connections.
+// Use makes all later connections to dona:///<service> in this process route through client.
+// Close those connections before you close the client.
 func Use(client *dona.Client, config Config) {
 	shared.Store(newBuilder(client, config))
 }
 
-// Resolver is for programs with several clients: the option grpc.WithResolvers
-// with it makes one connection decide by client, whatever Use said.
+// Resolver returns a resolver that routes one connection through client, overriding [Use]. Pass
+// it to grpc.WithResolvers in programs that have several clients.
 func Resolver(client *dona.Client, config Config) resolver.Builder {
 	return newBuilder(client, config)
 }

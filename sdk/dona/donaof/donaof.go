@@ -1,32 +1,28 @@
-// Package donaof is a provider for OpenFeature: applications that ask for flags
-// through github.com/open-feature/go-sdk get what a service's flags give.
+// Package donaof is an OpenFeature provider for a service's flags, for use with
+// github.com/open-feature/go-sdk.
 //
-//	provider := donaof.New(client.Service("checkout"), donaof.Config{})
-//	err := openfeature.SetProviderAndWait(provider)
-//	flags := openfeature.NewClient("shop")
-//	variant, err := flags.StringValue(ctx, "new-checkout", "v1", openfeature.NewEvaluationContext(userID, attributes))
+// A value flag returns its typed value, or its default if nothing matches or it is disabled. A
+// routing flag returns the name of a variant that has an eligible endpoint, parsed as the
+// requested type or mapped by [Config.Values]. Otherwise the caller's default applies.
 //
-// A value flag returns its typed value, or its default if nothing matches or it is
-// disabled. A routing flag returns the name of a variant that has an eligible endpoint,
-// read as the requested type or mapped by Config.Values. If a flag yields neither, the
-// caller's default applies.
+// The targeting key becomes the request's unit, and evaluations that have one are recorded as
+// exposures. The other strings, numbers, booleans and times in the evaluation context become
+// attributes. The reasons are:
 //
-// The targeting key is the unit, and the other strings, numbers, booleans and times
-// of the evaluation context are attributes. Each evaluation for a targeting key is
-// recorded as an exposure.
-//
-//	STATIC           the flag gives its variant to everybody and has no rules
-//	TARGETING_MATCH  a rule decided
-//	SPLIT            the unit is in the cohort
-//	DEFAULT          no rule decided, and the flag gives its variant to everybody
-//	                 else, or falls back to a default
+//	STATIC           the flag has no rules and selects the same variant for everyone
+//	TARGETING_MATCH  a rule matched
+//	SPLIT            the unit is within the flag's percentage
+//	DEFAULT          no rule matched, so the variant for everyone else or a default applies
 //	DISABLED         the flag is disabled
-//	STALE            decided, and no host confirms the flags at the moment
-//	ERROR            see the error code: FLAG_NOT_FOUND, TYPE_MISMATCH,
-//	                 INVALID_CONTEXT (a unit that cannot be one), PROVIDER_NOT_READY,
-//	                 PROVIDER_FATAL (the service's name cannot be one, or the client was
-//	                 closed), PARSE_ERROR (a flag that this client cannot follow), or
-//	                 GENERAL (its variant cannot serve, or Config.Values does not know it)
+//	STALE            the flag was evaluated, but the client is not in sync with any host
+//	ERROR            see the error code
+//
+// The error codes are FLAG_NOT_FOUND, TYPE_MISMATCH, PROVIDER_NOT_READY and:
+//
+//	INVALID_CONTEXT  the targeting key is invalid; see dona.ErrUnit
+//	PROVIDER_FATAL   the service name is invalid, or the client is closed
+//	PARSE_ERROR      this client cannot evaluate the flag's definition
+//	GENERAL          the variant cannot serve or is not in Config.Values, or ctx is done
 package donaof
 
 import (
@@ -43,22 +39,20 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
-// Config says what variants mean and who is asked for.
+// Config configures a [Provider]. The zero value is ready to use.
 type Config struct {
-	// Values are the values of routing flags' variants: flag, variant, value. Numbers may be
-	// of any Go type that fits. A flag in it has to have each variant that it may
-	// give; a flag that is not in it has the names of its variants as values.
+	// Values maps a routing flag and a variant to the value to return. Numbers can have any Go
+	// type. List every variant that the flag can select. Other flags return variant names.
 	Values map[string]map[string]any
-	// Request turns an evaluation context into a request; nil = as the package
-	// comment says. It is for regions, and for attributes of other types.
+	// Request converts an evaluation context to a request, for example to set regions; nil =
+	// the conversion that the package documentation describes.
 	Request func(of.FlattenedContext) dona.Request
 	// InitTimeout limits the wait for the first snapshot if the context has no deadline.
 	// 0 = 10 s; a negative value waits indefinitely.
 	InitTimeout time.Duration
 }
 
-// Provider evaluates the flags of one service. It belongs to who closes the client;
-// Shutdown ends its events only.
+// Provider evaluates the flags of one service. It is safe for concurrent use.
 type Provider struct {
 	service *dona.Service
 	config  Config
@@ -72,7 +66,7 @@ var (
 	_ of.EventHandler             = (*Provider)(nil)
 )
 
-// New makes a provider for a service.
+// New returns a provider for a service. You remain responsible for closing its client.
 func New(service *dona.Service, config Config) *Provider {
 	if config.Request == nil {
 		config.Request = request
@@ -80,10 +74,10 @@ func New(service *dona.Service, config Config) *Provider {
 	return &Provider{service: service, config: config, events: make(chan of.Event, 16)}
 }
 
-// Metadata names the provider.
+// Metadata returns the provider's name, "dona".
 func (p *Provider) Metadata() of.Metadata { return of.Metadata{Name: "dona"} }
 
-// Hooks returns none.
+// Hooks returns nil: the provider has no hooks.
 func (p *Provider) Hooks() []of.Hook { return nil }
 
 // BooleanEvaluation returns a boolean value, or reads true, on, false or off from a

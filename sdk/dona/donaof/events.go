@@ -23,15 +23,14 @@ type watch struct {
 
 const defaultInitTimeout = 10 * time.Second
 
-// Init waits for the flags for at most Config.InitTimeout.
+// Init is [Provider.InitWithContext] with a background context.
 func (p *Provider) Init(c of.EvaluationContext) error {
 	return p.InitWithContext(context.Background(), c)
 }
 
-// InitWithContext waits until the flags are there or ctx ends, after
-// Config.InitTimeout if it has no deadline. In the latter case
-// the provider goes on to wait, and tells when it is ready, until Shutdown. An error
-// with PROVIDER_FATAL says that this is in vain.
+// InitWithContext waits for the first snapshot until ctx is done or, if ctx has no deadline,
+// for [Config.InitTimeout]. If none arrives, it returns PROVIDER_NOT_READY; the provider keeps
+// waiting and emits PROVIDER_READY when one does. PROVIDER_FATAL is permanent.
 func (p *Provider) InitWithContext(ctx context.Context, _ of.EvaluationContext) error {
 	if _, bounded := ctx.Deadline(); !bounded && p.config.InitTimeout >= 0 {
 		var cancel context.CancelFunc
@@ -60,7 +59,7 @@ func (p *Provider) InitWithContext(ctx context.Context, _ of.EvaluationContext) 
 	return nil
 }
 
-// Shutdown ends the events.
+// Shutdown stops the provider's events. It does not close the client.
 func (p *Provider) Shutdown() {
 	w := &p.watch
 	w.mu.Lock()
@@ -73,15 +72,15 @@ func (p *Provider) Shutdown() {
 	}
 }
 
-// ShutdownWithContext ends the events.
+// ShutdownWithContext calls [Provider.Shutdown] and returns nil.
 func (p *Provider) ShutdownWithContext(context.Context) error {
 	p.Shutdown()
 	return nil
 }
 
-// EventChannel gives PROVIDER_CONFIGURATION_CHANGED with the flags that a snapshot affects,
-// PROVIDER_STALE when no host confirms it, and PROVIDER_READY when one does again, or
-// for the first time after an Init that did not wait for it.
+// EventChannel delivers PROVIDER_CONFIGURATION_CHANGED with the flags that a snapshot affects,
+// PROVIDER_STALE when the client loses sync with the hosts, and PROVIDER_READY when it recovers
+// or the first snapshot arrives after initialization failed.
 func (p *Provider) EventChannel() <-chan of.Event { return p.events }
 
 // tell sends events from Init on, which has seen the fingerprints in seen.

@@ -1,38 +1,31 @@
-// Package donaotel exports what a client decides as OpenTelemetry traces and
-// metrics.
+// Package donaotel exports a client's decisions as OpenTelemetry traces and metrics. Call
+// [Start] and pass [Telemetry.Option] to dona.Dial. If your program already sets up
+// OpenTelemetry, use [NewObserver] instead.
 //
 //	telemetry, err := donaotel.Start(ctx)
 //	defer telemetry.Shutdown(ctx)
 //	client, err := dona.Dial(ctx, target, telemetry.Option())
 //
-// Start sends OTLP over gRPC or HTTP, set up by the standard variables: that is where
-// OTEL_EXPORTER_OTLP_ENDPOINT says, with OTEL_EXPORTER_OTLP_HEADERS, _TIMEOUT,
-// _CERTIFICATE and so on, under OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES, and
-// not at all with OTEL_SDK_DISABLED=true. A program that has OpenTelemetry set up
-// gives its providers to NewObserver instead.
-//
-// Each pick is a span dona.call from the decision to its end, below the span of the
-// context:
+// Each pick is a span named dona.call, a child of the context's span, with these attributes:
 //
 //	dona.service         the service
-//	dona.variant         of the endpoint
-//	dona.decision        flag_targeting, flag_rollout, weight, only_variant, denied
-//	                     or unavailable
+//	dona.variant         the endpoint's variant
+//	dona.decision        the dona.Kind, such as flag_targeting, weight or denied
 //	dona.flag            the deciding flag
-//	dona.config.version  of the snapshot that decided
-//	dona.region          of the endpoint
-//	dona.endpoint        its id; server.address and server.port say where it is
-//	dona.stale           true when no host confirms the snapshot
-//	dona.code            what the call ended with
-//	dona.unused          true when the pick was given back and nothing was sent
+//	dona.config.version  the snapshot version
+//	dona.region          the endpoint's region
+//	dona.endpoint        the endpoint's ID; see also server.address and server.port
+//	dona.stale           true if the client is not in sync with any host
+//	dona.code            the call's status
+//	dona.unused          true if the pick was canceled or abandoned
 //
-// Each flag that was evaluated is an event feature_flag.evaluation by the semantic
-// conventions, with the unit as SHA-256 in feature_flag.context.id. Flags that are
-// asked for without a pick are events of the context's span.
+// Each evaluated flag adds a feature_flag.evaluation event that follows the semantic
+// conventions; feature_flag.context.id is the SHA-256 of the unit. Service.Flag adds the event
+// to the context's span.
 //
-// The metrics are dona.decisions, a count by service, variant, decision, flag and
-// region, and dona.call.duration in seconds by service, variant, region and
-// dona.success. A pick that was not used is in no duration.
+// The counter dona.decisions has the attributes service, variant, decision, flag and region.
+// The histogram dona.call.duration, in seconds, has service, variant, region and success, and
+// omits unused picks. All these attribute names have the prefix "dona.".
 package donaotel
 
 import (
@@ -58,15 +51,16 @@ import (
 // scope names this package as the source of spans and metrics.
 const scope = "github.com/dodona-project/dodona/sdk/dona/donaotel"
 
-// Telemetry exports until Shutdown.
+// Telemetry owns the exporters that [Start] creates.
 type Telemetry struct {
 	observer dona.Observer // nil = switched off
 	shutdown []func(context.Context) error
 }
 
-// Start begins to export by the standard variables. It does not wait for a
-// receiver: while there is none, spans are dropped as OpenTelemetry does it.
-// Unsupported values are ignored and reported to OpenTelemetry's error handler.
+// Start exports over OTLP (gRPC or HTTP), configured by the standard environment variables:
+// OTEL_EXPORTER_OTLP_*, OTEL_SERVICE_NAME, OTEL_RESOURCE_ATTRIBUTES and OTEL_SDK_DISABLED. It
+// does not wait for a collector, and spans are dropped while there is none. Unsupported values
+// are ignored and reported to OpenTelemetry's error handler.
 func Start(ctx context.Context) (*Telemetry, error) {
 	env := &otelenv.Env{Get: os.Getenv}
 	if env.Disabled() {
@@ -91,10 +85,10 @@ func Start(ctx context.Context) (*Telemetry, error) {
 	return t, nil
 }
 
-// Option makes a client export.
+// Option returns the option for [dona.Dial] that enables telemetry for a client.
 func (t *Telemetry) Option() dona.Option { return dona.WithObserver(t.observer) }
 
-// Shutdown sends what was not sent yet, until ctx ends, and stops exporting.
+// Shutdown flushes pending data, for as long as ctx allows, and stops the exporters.
 func (t *Telemetry) Shutdown(ctx context.Context) error {
 	var errs []error
 	for _, f := range t.shutdown {
@@ -109,7 +103,7 @@ type observer struct {
 	durations metric.Float64Histogram
 }
 
-// NewObserver makes an observer over providers that the caller owns.
+// NewObserver returns an observer for [dona.WithObserver] that records to your own providers.
 func NewObserver(traces trace.TracerProvider, metrics metric.MeterProvider) (dona.Observer, error) {
 	meter := metrics.Meter(scope)
 	decisions, err := meter.Int64Counter("dona.decisions", metric.WithUnit("{decision}"),

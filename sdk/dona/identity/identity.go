@@ -1,12 +1,10 @@
-// Package identity gives an application its X.509-SVID: the certificate by which hosts
-// and other applications of the trust domain know it.
+// Package identity obtains and renews an application's X.509-SVID, the certificate that
+// identifies it to hosts and other workloads. Private keys are generated locally and never
+// sent.
 //
-// [Bootstrap] gets the first one for a token, [Renew] the next one for the one that there
-// is, and [Rotating] does both to keep one fresh for as long as
-// the application runs. Keys are made here and never leave. A Rotating is a source of
-// go-spiffe, so that its tlsconfig takes it, and dona.WithIdentity does for the
-// connections to hosts. An SVID that another program keeps fresh in a folder is read
-// with svidfile.
+// Call [NewRotating] and pass the result to dona.WithIdentity or go-spiffe's tlsconfig.
+// [Bootstrap] and [Renew] are the single steps. If another program renews the SVID, use
+// svidfile.
 package identity
 
 import (
@@ -32,8 +30,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// An SVID is an identity with its key, and what others of its trust domain are
-// verified with. Immutable.
+// An SVID is a certificate with its private key and trust bundle. Do not modify it.
 type SVID struct {
 	X509   *x509svid.SVID
 	Bundle *x509bundle.Bundle
@@ -41,10 +38,10 @@ type SVID struct {
 	got time.Time // when it was issued, approximately
 }
 
-// ID is the SPIFFE ID.
+// ID returns the SPIFFE ID.
 func (s *SVID) ID() spiffeid.ID { return s.X509.ID }
 
-// Expires is when it ends to be valid.
+// Expires returns the time at which the certificate expires.
 func (s *SVID) Expires() time.Time { return s.X509.Certificates[0].NotAfter }
 
 func (s *SVID) expired() bool { return !time.Now().Before(s.Expires()) }
@@ -65,14 +62,14 @@ func checkExpiry(s *x509svid.SVID) error {
 	return nil
 }
 
-// Source is where connections take an SVID and a bundle from, anew for each of them.
+// Source provides the current SVID and trust bundle. It is called for each TLS handshake.
 type Source interface {
 	x509svid.Source
 	x509bundle.Source
 }
 
-// ClientTLS returns the configuration of TLS 1.3 connections to hosts: both sides show
-// an SVID, and the other one has to be a host of this side's own trust domain.
+// ClientTLS returns a TLS 1.3 configuration for mTLS connections to hosts. It presents the
+// source's SVID and accepts only a host in the same trust domain.
 func ClientTLS(source Source) *tls.Config {
 	config := tlsconfig.MTLSClientConfig(source, source, func(id spiffeid.ID, _ [][]*x509.Certificate) error {
 		if r, ok := source.(interface{ awaitRecovery() }); ok {
@@ -94,10 +91,11 @@ func ClientTLS(source Source) *tls.Config {
 	return config
 }
 
-// A Request says what is asked for with a token.
+// A Request holds the parameters of [Bootstrap]. Set at most one of Service and Path; with
+// neither, you get the identity that the token grants.
 type Request struct {
-	Token   string
-	Service string // the service whose identity it is; or Path; neither: what the token grants
+	Token   string // a bootstrap token or a Kubernetes service account token
+	Service string // requests spiffe://<trust domain>/svc/<Service>
 	Path    string // "<environment>/worker/<id>", "<environment>/checker/<id>", "admin/<name>"
 	CAFile  string // PEM trust bundle that verifies the host over TLS; empty = plaintext
 }
@@ -131,9 +129,9 @@ func redeem(ctx context.Context, address string, req Request, known *SVID, secur
 // within bounds one attempt at one host.
 const within = 10 * time.Second
 
-// Renew gets the next SVID of the identity that the source has, from one of these hosts
-// (host:port, separated by commas). It tries them in order, and does not wait for one that
-// is slow to respond.
+// Renew obtains a new SVID for the source's identity. hosts is a comma-separated list of
+// host:port addresses. They are tried in order, and the next attempt starts as soon as one
+// fails or has taken 500 ms.
 func Renew(ctx context.Context, hosts string, source Source) (*SVID, error) {
 	mine, err := source.GetX509SVID()
 	if err != nil {

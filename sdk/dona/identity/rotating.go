@@ -30,25 +30,25 @@ const (
 	recoveryWait = time.Second     // that a handshake waits for an expired SVID to be renewed
 )
 
-// Config says how an SVID is got and kept fresh.
+// Config configures [NewRotating]. Set Token, Dir or both.
 type Config struct {
-	Hosts     string // host:port, or several separated by commas: where it is renewed
+	Hosts     string // comma-separated host:port addresses of the hosts that renew the SVID
 	Bootstrap string // bootstrap listeners, in the same form: for tokens and expired SVIDs
-	Service   string // whose identity it is; or Path; neither: what the token grants
-	Path      string
+	Service   string // as in Request
+	Path      string // as in Request
 	CAFile    string // PEM trust bundle for TLS to Bootstrap; empty = plaintext
 
 	// Discover also uses the bootstrap listeners that Hosts advertise, always over TLS. It
 	// is implied if Bootstrap is empty.
 	Discover bool
 
-	// Token returns a token when one is needed: at the first start, and when the SVID
-	// has run out because no host could renew it. nil: there has to be an SVID in Dir.
-	// A Kubernetes service account token is needed for every renewal, so reread its file.
+	// Token returns the token to enroll with: at the first start, and when the SVID is revoked
+	// or about to expire and cannot be renewed. If it is nil, Dir must contain an SVID. A
+	// Kubernetes service account token is required for every renewal, so reread its file.
 	Token func(ctx context.Context) (string, error)
 
-	// Dir keeps the SVID in a folder, for the next start and for other programs; empty:
-	// it is kept nowhere. An SVID that another program saves there is picked up.
+	// Dir, if set, is a directory that stores the SVID for the next start and for other
+	// programs. An SVID that another program saves there is loaded.
 	Dir string
 
 	// AllowExpired makes NewRotating return immediately if the SVID in Dir has expired, and
@@ -61,14 +61,12 @@ type Config struct {
 	// must not call Close.
 	Expired func(error)
 
-	Log *slog.Logger // nil: nowhere
+	Log *slog.Logger // nil = no logging
 }
 
-// Rotating is an SVID that is kept fresh: it is renewed when half of its life is over,
-// by hosts that know this side by the SVID that it has. When that fails it is tried
-// again, and the SVID goes on to serve until it ends. After that it is renewed within the
-// hosts' identity.renew_grace, or else replaced with a token. It is a [Source]. Safe for
-// concurrent use; Close it when done.
+// Rotating is a [Source] that renews its SVID at about half of its lifetime, and retries with
+// backoff if that fails. An expired SVID is renewed within the hosts' identity.renew_grace, or
+// else replaced using a token. It is safe for concurrent use.
 type Rotating struct {
 	config Config
 	now    atomic.Pointer[SVID]
@@ -87,9 +85,9 @@ type Rotating struct {
 	done   chan struct{}
 }
 
-// NewRotating returns once there is an SVID: the one in Config.Dir, if it is valid, or
-// its renewal, or the first one for a token. It waits for a host until ctx ends; a
-// rejection is returned immediately.
+// NewRotating loads the SVID in Config.Dir, renews it if it has expired, or enrolls with a
+// token. It retries until ctx is done, but returns a host's rejection immediately. Renewal then
+// runs in the background until you call Close.
 func NewRotating(ctx context.Context, c Config) (*Rotating, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -105,21 +103,21 @@ func NewRotating(ctx context.Context, c Config) (*Rotating, error) {
 	return r, nil
 }
 
-// Close ends the renewals. The SVID serves on until it ends.
+// Close stops renewal. The current SVID remains usable until it expires.
 func (r *Rotating) Close() {
 	r.cancel()
 	<-r.done
 }
 
-// Current returns the SVID, and a channel that is closed when there is another one.
+// Current returns the SVID and a channel that is closed when it is replaced.
 func (r *Rotating) Current() (*SVID, <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.now.Load(), r.changed
 }
 
-// GetX509SVID implements x509svid.Source. An SVID that has ended is an error that says
-// why there is no newer one.
+// GetX509SVID implements x509svid.Source. If the SVID has expired, it returns an error that
+// includes the reason why renewal failed.
 func (r *Rotating) GetX509SVID() (*x509svid.SVID, error) {
 	s := r.now.Load()
 	if err := checkExpiry(s.X509); err != nil {

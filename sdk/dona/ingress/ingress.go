@@ -1,7 +1,6 @@
-// Package ingress says which service a request from outside is for: by its host
-// and the longest path prefix. It does no I/O. Package dona routes HTTP requests
-// by it, and the host checks with it what an operator sets, so both read a rule
-// in the same way.
+// Package ingress validates ingress rules and matches a request to a service by its host and
+// longest path prefix. Package dona routes with it, and the host and the CLI validate rules
+// with it, so they all interpret a rule in the same way. It does no I/O.
 package ingress
 
 import (

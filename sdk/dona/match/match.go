@@ -1,22 +1,20 @@
-// Package match is what the operators of targeting rules mean. The host asks it
-// whether a flag's rules can be followed before it stores them, and package decide
-// compiles them with the same code: what a host accepts, a client follows.
+// Package match implements the operators of targeting rules. The host validates rules with it
+// and package decide compiles them with it, so clients can evaluate every rule that a host
+// accepts.
 //
-// IN, NOT_IN and EXISTS are checked here and carried out by package decide, which
-// looks them up in tables. All others are a Matcher: its values are read once, and
-// a match allocates nothing for an attribute of the right type.
+// IN, NOT_IN and EXISTS are validated here, but package decide evaluates them with lookup
+// tables. The other operators compile to a Matcher, which parses its values once and does not
+// allocate for an attribute of the right type:
 //
-//	operator              attribute        value
-//	STARTS_WITH ENDS_WITH text             text, compared byte for byte
-//	CONTAINS
-//	NUM_LT NUM_LE         number, or text  number as in JSON
-//	NUM_GT NUM_GE         that spells one
-//	SEMVER_LT SEMVER_GE   text, a version  version
-//	CIDR                  text, an address prefix or address
-//	MATCHES               text             RE2 pattern
+//	operator                          attribute              value
+//	STARTS_WITH, ENDS_WITH, CONTAINS  string                 string, compared byte for byte
+//	NUM_LT, NUM_LE, NUM_GT, NUM_GE    number or its string   JSON number
+//	SEMVER_LT, SEMVER_GE              version string         version
+//	CIDR                              IP address string      prefix or address
+//	MATCHES                           string                 RE2 pattern
 //
-// A rule matches when any of its values does. The conditions of extended flags have
-// more operators and always use a Matcher; see [Compiler].
+// A rule matches if any of its values does. The conditions of extended flags have more
+// operators and always use a Matcher; see [Compiler].
 package match
 
 import (

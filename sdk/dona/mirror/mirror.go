@@ -1,15 +1,9 @@
-// Package mirror keeps a client's copy of a service's snapshot up to date: it
-// checks each frame of a watch and applies it. The SDK calls it for every frame,
-// and tests of the host to see what a client would hold.
+// Package mirror maintains a client's copy of a service's snapshot. Package dona calls it for
+// each frame of a watch: [Full] for a full frame and [Snapshot.Apply] for a delta.
 //
-// A [Snapshot] is immutable. [Full] makes one from a frame that carries all, and
-// [Snapshot.Apply] the next one from a delta, at the cost of what changed (plus a
-// copy of the lists' pointers): the items that went are subtracted from the sum of
-// the checksum, those that came are added. So the checksum is verified after every
-// delta as after every full frame, and a frame that does not fit leaves what was
-// held as it is.
-//
-// The package is pure: no I/O, no goroutines. A Snapshot may be read concurrently.
+// Both verify the checksum. Apply updates it incrementally, so it costs only the changed items
+// and a copy of the lists' pointers. A [Snapshot] is immutable: it can be read concurrently,
+// and an invalid frame leaves it unchanged. The package does no I/O.
 package mirror
 
 import (

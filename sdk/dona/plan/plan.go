@@ -1,15 +1,12 @@
-// Package plan executes a load-balancing plan inside a client: it picks one of
-// the candidates that may serve a request. The decision core calls it for each
-// request; a plan itself is compiled far away and seldom.
+// Package plan executes load-balancing plans, which strategy plugins compile. Packages decide
+// and worker call it to pick an endpoint or a proxy for each request.
 //
-// A Picker is built once per plan and candidate set and then only read: picking
-// takes no lock, allocates nothing and costs the same at ten thousand candidates
-// as at ten. What changes with every request, the calls in flight and how long they
-// took, is kept in a Load per endpoint, which outlives pickers and snapshots.
+// A Picker is built once per plan and candidate set. Picking takes no lock, does not allocate,
+// and its cost does not depend on the number of candidates. Calls in flight and latency are
+// kept in one Load per endpoint, which outlives pickers and snapshots.
 //
-// What all algorithms have in common: a candidate's share is its weight, within
-// that of its group; without a share it is never picked; what was tried is left
-// out, and only when everything with a share was tried there is nothing to pick.
+// In every algorithm, a candidate's share is its weight within its group's share. Candidates
+// without a share or already tried are skipped, and a pick fails only if no other is left.
 package plan
 
 import (

@@ -1,15 +1,13 @@
-// Package svidfile keeps an identity that lies in files: an X.509-SVID, its key and
-// the bundle of its trust domain, in one directory. Hosts, the command line and
-// applications read theirs with it, whoever wrote it: dona-host init, dona svid, or
-// any other issuer of SVIDs.
+// Package svidfile loads an X.509-SVID from files and reloads it when they change. Applications
+// pass a [Source] to dona.WithIdentity; the host and the CLI use it too. The files can come
+// from dona-host init, dona svid or any other SPIFFE issuer:
 //
-//	cert.pem    the SVID, then what is between it and the authority
+//	cert.pem    the SVID, followed by any intermediate certificates
 //	key.pem     its private key (PKCS#8, SEC 1 or PKCS#1), writable only by its owner
-//	bundle.pem  the authorities of the trust domain
+//	bundle.pem  the CA certificates of the trust domain
 //
-// The files are read again about once a second, and taken together: what does not
-// hold as a whole changes nothing, and what was there before goes on. So they may
-// be replaced one after another, best by a rename each.
+// A change takes effect only when the three files are valid together and have the same SPIFFE
+// ID as before. You can therefore replace them one at a time, preferably by renaming.
 package svidfile
 
 import (
@@ -47,18 +45,18 @@ const (
 	defaultEvery   = time.Second
 )
 
-// Options of a [Source].
+// Options configures a [Source]. The callbacks are optional and run on the polling goroutine.
 type Options struct {
-	Every    time.Duration // between two looks at the files; 0 = 1 s
-	Failed   func(error)   // told once of each change of the files that does not hold; nil = nobody is told
-	Replaced func()        // told of each change that was taken; nil = nobody is told
+	Every    time.Duration // polling interval; 0 = 1 s
+	Failed   func(error)   // called when a reload fails, unless the error is the same as last time
+	Replaced func()        // called after each successful reload
 
 	// AllowExpired lets Open accept an SVID that has expired. A reload never does.
 	AllowExpired bool
 }
 
-// Source is an identity in files, as go-spiffe's tlsconfig takes it. It is safe for
-// concurrent use. Open it, and Close it when no connection needs it any more.
+// Source provides the latest valid SVID and trust bundle from files. It implements go-spiffe's
+// x509svid.Source and x509bundle.Source, and is safe for concurrent use.
 type Source struct {
 	at      places
 	options Options
@@ -79,13 +77,13 @@ var (
 	_ x509bundle.Source = (*Source)(nil)
 )
 
-// Open reads the identity in dir. An error says which file does not hold and why;
-// it never repeats what is in one.
+// Open loads the identity in dir and polls for changes until you call Close. An error names the
+// invalid file and the cause, but never includes key material.
 func Open(dir string, o Options) (*Source, error) {
 	return open(places{dir, [3]string{CertFile, KeyFile, BundleFile}}, o)
 }
 
-// OpenFiles is Open for files of other names, in any directories.
+// OpenFiles is like [Open], but takes the path of each file.
 func OpenFiles(cert, key, bundle string, o Options) (*Source, error) {
 	return open(places{"", [3]string{cert, key, bundle}}, o)
 }
@@ -113,20 +111,20 @@ func open(at places, o Options) (*Source, error) {
 	return s, nil
 }
 
-// Close ends the looking. The identity stays usable as it is.
+// Close stops polling. The current identity remains usable.
 func (s *Source) Close() error {
 	s.cancel()
 	s.work.Wait()
 	return nil
 }
 
-// ID is the SPIFFE ID of the identity now.
+// ID returns the SPIFFE ID.
 func (s *Source) ID() spiffeid.ID { return s.current.Load().svid.ID }
 
-// GetX509SVID returns the SVID that was read last.
+// GetX509SVID returns the current SVID, even if it has since expired. It never fails.
 func (s *Source) GetX509SVID() (*x509svid.SVID, error) { return s.current.Load().svid, nil }
 
-// GetX509BundleForTrustDomain returns the authorities that were read last.
+// GetX509BundleForTrustDomain returns the current bundle, or an error for another trust domain.
 func (s *Source) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509bundle.Bundle, error) {
 	return s.current.Load().bundle.GetX509BundleForTrustDomain(domain)
 }

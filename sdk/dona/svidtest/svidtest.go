@@ -1,6 +1,5 @@
-// Package svidtest makes certificate authorities and X.509-SVIDs for tests: good
-// ones, and any kind of bad one. Keys are never written but by Write, and nothing
-// of it outlives the test.
+// Package svidtest creates CAs and valid or deliberately invalid X.509-SVIDs for Dodona's mTLS
+// tests. Keys stay in memory unless a test calls Source.Write.
 package svidtest
 
 import (

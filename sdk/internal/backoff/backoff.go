@@ -1,8 +1,12 @@
-// Package backoff says how long a client waits before it tries a stream again, so
-// that many clients that lost a host do not come back at the same moment.
+// Package backoff provides jittered reconnect delays, aligned intervals and a cancelable sleep
+// for packages dona and worker. The jitter keeps clients that lost a host from all reconnecting
+// at the same moment.
 package backoff
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 const (
 	base     = 500 * time.Millisecond
@@ -53,3 +57,13 @@ func (b *Backoff) Next(hostThere bool) time.Duration {
 
 // Longest makes the next waits as long as they get.
 func (b *Backoff) Longest() { b.tries, b.healthy, b.slow = 6, false, true }
+
+// Sleep waits for d. It returns false if ctx is done first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

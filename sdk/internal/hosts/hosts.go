@@ -1,9 +1,7 @@
-// Package hosts chooses which of several control-plane hosts a client asks. Its
-// streams and calls tell a [Set] how each host did; the set spreads clients over
-// the hosts, keeps what one client does together on one of them while that one
-// works, and leaves a host alone that fails, for longer each time.
-//
-// It makes no calls and has no clock: the caller passes the time.
+// Package hosts chooses which control-plane host packages dona and worker call. They report
+// each attempt to a [Set], which spreads clients over the hosts, keeps a client on one host
+// while that works, and backs off from hosts that fail. It does no I/O, and the caller passes
+// the time.
 package hosts
 
 import (

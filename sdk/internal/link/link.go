@@ -1,6 +1,5 @@
-// Package link makes the gRPC connections of a client to control-plane hosts, one for
-// each address, all with the same limits and pings, and waits until one can be used. A
-// host that cannot be reached is found here, fast, and not by a call that waits.
+// Package link creates the gRPC connections from packages dona and worker to hosts, with common
+// limits and keepalive settings. [Ready] detects an unreachable host before a call waits on it.
 package link
 
 import (

@@ -1,5 +1,5 @@
-// Package name checks the names that an application gives to the SDK, so that a
-// typing error is found where it was made and not in a host's refusal.
+// Package name validates names, IDs and addresses for packages dona and worker, so that a
+// mistake fails at the call that made it instead of later at a host.
 package name
 
 import (

@@ -1,6 +1,5 @@
-// Package line makes one bounded line of printable text of anything. Facades
-// judge with it what plugins say for people, and word their own errors with it;
-// plugins word with it what servers and targets say.
+// Package line reduces untrusted text to one printable line of limited length. The host applies
+// it to messages from plugins, and built-in plugins to responses from servers.
 package line
 
 import (

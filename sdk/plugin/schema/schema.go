@@ -1,7 +1,7 @@
-// Package schema makes JSON Schemas (2020-12) from Go types and checks plugin
-// configurations against them. The SDK uses it inside a plugin, the host uses
-// it for configurations of plugins that are not running just now. A schema is
-// untrusted text: nothing outside it is ever loaded, and its size is bounded.
+// Package schema derives JSON Schemas (2020-12) from Go types and validates plugin
+// configurations. The plugin SDK calls it, and so does the host, which can then validate for a
+// plugin that is not running. Schemas are untrusted: their size is limited, and external
+// references are never loaded.
 package schema
 
 import (

@@ -1,8 +1,6 @@
-// Package wire holds the facts on which a plugin process and the host must
-// agree before they can talk: the handshake cookie, the protocol version, the
-// names of environment variables and the size of a message. Both sides import
-// it (sdk/plugin and plugins); a plugin author needs it only to write a plugin
-// without the SDK. It holds constants and does nothing.
+// Package wire defines the constants that a plugin and its host must agree on: the handshake
+// cookie, protocol version, environment variables and message size. sdk/plugin and the packages
+// under plugins import it.
 package wire
 
 const (

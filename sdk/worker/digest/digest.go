@@ -1,15 +1,9 @@
-// Package digest computes the checksum of a worker's snapshot. The host calls it
-// when it builds a snapshot or a delta, a worker when it received one; both must come
-// to the same 32 bytes.
+// Package digest computes the checksum of a worker's snapshot. The host calls it when it builds
+// a snapshot or delta, and package worker when it receives one.
 //
-// It is digest format 1 of sdk/dona/digest, where items, sums and checksums are
-// defined, over the items of the egress plane: each routing, each proxy, each
-// credential, and the order of the routings. Version, epoch, times, cluster id and the
-// checksum field are no part of it, so a refreshed snapshot of the same content has
-// the same checksum.
-//
-// The package is pure: no I/O, no goroutines, safe for concurrent use except that one
-// Sum has one owner.
+// It applies format 1 of sdk/dona/digest to the routings, their order, the proxies and the
+// credentials. The version, epoch, times and cluster ID are excluded, so refreshing a snapshot
+// does not change its checksum. Everything is safe for concurrent use, except modifying a Sum.
 package digest
 
 import (

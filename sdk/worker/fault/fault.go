@@ -1,7 +1,5 @@
-// Package fault says what an error of a connection is: its class as outcomes and
-// observations name it, and whether it is this machine's own. Whoever dials, shakes
-// hands or reads on a client's or a check's behalf uses it, so that gateway and checker
-// call one thing by one name. It is pure.
+// Package fault classifies connection errors and detects those caused by the local machine. The
+// gateway and the built-in probes both call it, so that they report an error in the same way.
 package fault
 
 import (

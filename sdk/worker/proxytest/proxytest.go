@@ -1,7 +1,6 @@
-// Package proxytest runs upstream proxies for tests: real ones for HTTP, HTTPS and
-// SOCKS5 on loopback, which lead to real targets, ask for credentials and remember the
-// bytes that clients send for a tunnel. Tests of whatever dials through proxies use
-// them, and examples. They do what they are told, and are no proxies for anything else.
+// Package proxytest runs HTTP, HTTPS and SOCKS5 proxies on loopback for Dodona's egress tests
+// and examples. They connect to real targets, can require credentials, and record the handshake
+// bytes that clients send. They are not meant for production traffic.
 package proxytest
 
 import (

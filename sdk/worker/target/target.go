@@ -1,15 +1,11 @@
-// Package target says which targets a gateway may lead a client to, and reads what
-// clients write for them. Whoever opens connections on somebody else's behalf can be
-// made to knock at doors that are only open to himself; a [Policy] is the answer to
-// that, and a [Dialer] keeps to it.
+// Package target parses the destinations that a gateway's clients request, and protects against
+// server-side request forgery: a [Policy] decides which are allowed, and a [Dialer] enforces
+// it. The gateway, the probes and the host's pool packages call it.
 //
-// A target is read once, by [Parse], into a form with only one spelling: a DNS name in
-// lower case or an address. What an upstream or a resolver could read in another way
-// than this package is refused: 127.1, 0x7f000001 and 017700000001 are no names, and
-// an address with a zone is nobody's but this machine's.
-//
-// Everything here is pure except Dialer and Policy.Resolve, and safe for concurrent
-// use.
+// [Parse] returns a canonical form, a lowercase DNS name or an IP address. It rejects input
+// that a proxy or resolver could interpret differently, such as 127.1, 0x7f000001, 017700000001
+// or an address with a zone. Everything is safe for concurrent use, and only Dialer and
+// Policy.Resolve do I/O.
 package target
 
 import (

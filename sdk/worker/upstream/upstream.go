@@ -1,12 +1,10 @@
-// Package upstream connects to targets through upstream proxies over HTTP CONNECT,
-// CONNECT within TLS, and SOCKS5, with credentials. Gateway and checker both do it by
-// this package, so that what is checked is what is used, byte for byte.
+// Package upstream connects to targets through HTTP, HTTPS and SOCKS5 proxies. The gateway and
+// the proxy probe both call it, so health checks use the same handshake as real traffic.
 //
-// There are two phases, each with its own limit of time: the dial, which is TCP, and the
-// handshake, which is TLS to an HTTPS proxy and what the proxy's protocol wants. An
-// [Error] says in which of them it ended, of which class it is, and whose fault. No byte
-// that a proxy sends after its answer is lost: the connection that is returned gives it
-// to the first reader. Credentials are in no error.
+// The TCP dial and the handshake (TLS and the proxy's protocol) have separate timeouts. An
+// [Error] reports the phase, the error class and which side is at fault, and never contains
+// credentials. Bytes that a proxy sends after its response are returned by the connection's
+// first reads.
 package upstream
 
 import (

@@ -1,4 +1,4 @@
-// Package otlptest is a real OTLP receiver for tests.
+// Package otlptest is an OTLP receiver for tests of the telemetry of the SDK and the programs.
 package otlptest
 
 import (

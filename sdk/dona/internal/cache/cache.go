@@ -1,16 +1,12 @@
-// Package cache keeps the last good snapshot of each service on disk, so that a
-// client that starts while no host answers can still decide. What it reads it does
-// not trust: a file that is damaged, of another service, not the user's own or not
-// a plain file is ignored with a reason.
-//
-// A file is
+// Package cache stores each service's last valid snapshot and the ingress rules on disk, so
+// that package dona can start while no host is reachable. A file is rejected if it is corrupt,
+// belongs to another service or user, or is not a regular file. The snapshot format is:
 //
 //	"dona-snapshot-file 1\n" || SHA-256 of all that follows || i64be saved, unix ms ||
 //	u32be length || protobuf ConfigSnapshot
 //
-// It is written to a temporary name and renamed, mode 0600. Several processes may
-// share a folder: the newest version wins, for they look and write under a lock of
-// the folder.
+// Files are replaced atomically and have mode 0600. Processes can share a directory: they
+// compare versions and write under a directory lock, so the newest version wins.
 package cache
 
 import (

@@ -1,6 +1,6 @@
-// Package hash is FNV-1a with the finaliser of MurmurHash3: what buckets and the
-// keys of a consistent hash are made of. Other languages compute the same numbers,
-// so it never changes. It is pure and allocates nothing.
+// Package hash implements FNV-1a with the MurmurHash3 finalizer. Packages bucket, decide and
+// plan use it for cohorts and consistent hashing. Clients in other languages compute the same
+// values, so the results must never change. It does not allocate.
 package hash
 
 const (

@@ -1,12 +1,10 @@
-// Package report gathers what requests came to and delivers it to a host: call
-// outcomes, flag exposures, residency audits and which snapshots are in use.
+// Package report batches call outcomes, flag exposures, residency decisions and applied
+// snapshot versions for package dona, and sends them to a host.
 //
-// Noting something never blocks and allocates nothing: it goes into a bounded
-// queue, and what does not fit is dropped and counted, except for failures.
-// One goroutine folds equal
-// things together; another sends one batch at a time. A batch has a sequence and
-// is sent again with the same content until a host answered, so that it counts
-// once. While it is on its way the next one gathers, up to a bound.
+// Recording an item neither blocks nor allocates. Queues are bounded; items that do not fit are
+// dropped and counted, except for failures. One goroutine aggregates equal items, and another
+// sends one batch at a time while the next accumulates. A batch is resent with the same
+// sequence number and content until a host responds, so that it counts once.
 package report
 
 import (
