@@ -4,67 +4,97 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
+	"net/http/httptest"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
-// An application asks for an endpoint for each request, calls it itself, and says
-// how it went.
-func Example_pick() {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	client, err := dona.Dial(ctx, "127.0.0.1:7600", dona.WithTrustDomain("example.org"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer client.Close()
-	checkout := client.Service("checkout")
+func ExampleService_Pick() {
+	client, stop := donatest.Stub("10.0.0.7:8080") // in a program: dona.Dial
+	defer stop()
+	ctx, checkout := context.Background(), client.Service("checkout")
 	if err := checkout.Ready(ctx); err != nil {
 		log.Fatal(err)
 	}
 
-	pick, err := checkout.Pick(ctx, dona.Request{
-		Unit:       "user-42",
-		Attributes: []dona.Attribute{dona.String("country", "CH")},
-		Regions:    []string{"eu-west"},
-	})
-	if denied := (*dona.DeniedError)(nil); errors.As(err, &denied) {
-		log.Fatal("may not leave the region: ", denied)
-	} else if err != nil {
+	pick, err := checkout.Pick(ctx, dona.Request{Unit: "user-42"})
+	if err != nil {
 		log.Fatal(err)
 	}
-	began := time.Now()
-	// … call pick.Endpoint.Address …
-	pick.Done(dona.Outcome{Success: true, Latency: time.Since(began), Code: "200"})
+	start := time.Now()
+	fmt.Println("calling", pick.Endpoint.Address)
+	pick.Done(dona.Outcome{Success: true, Latency: time.Since(start), Code: "200"})
+
+	_, err = checkout.Pick(ctx, dona.Request{Unit: "user-42", Regions: []string{"us-east"}})
+	if denied, ok := errors.AsType[*dona.DeniedError](err); ok {
+		fmt.Println(denied)
+	}
+	// Output:
+	// calling 10.0.0.7:8080
+	// residency: no endpoint in us-east (service checkout)
 }
 
-// A service announces its own endpoint.
+func ExampleClient_Transport() {
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Host, " served ", r.URL.Path)
+	}))
+	defer endpoint.Close()
+	client, stop := donatest.Stub(endpoint.Listener.Addr().String()) // in a program: dona.Dial
+	defer stop()
+
+	web := &http.Client{Transport: client.Transport(dona.TransportConfig{Timeout: time.Minute})}
+	ctx := dona.NewContext(context.Background(), dona.Request{Unit: "user-42"})
+	req, _ := http.NewRequestWithContext(ctx, "GET", "http://checkout/cart", nil)
+	resp, err := web.Do(req)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	fmt.Println(string(body), err)
+	// Output: checkout served /cart <nil>
+}
+
+func ExampleService_Flag() {
+	client, stop := donatest.Stub("10.0.0.7:8080") // in a program: dona.Dial, then Ready
+	defer stop()
+
+	req := dona.Request{Unit: "user-42", Attributes: []dona.Attribute{dona.String("country", "CH")}}
+	result, err := client.Service("checkout").Flag(context.Background(), "new-cart", req)
+	fmt.Println(result.Value.Bool(false), result.Reason, err)
+	// Output: true REASON_TARGETING_MATCH <nil>
+}
+
 func ExampleClient_Register() {
-	ctx := context.Background()
-	client, err := dona.Dial(ctx, "127.0.0.1:7600")
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer client.Close()
-	own, err := client.Register(ctx, dona.OwnEndpoint{
-		Service: "checkout", ID: "checkout-7f9c", Address: "10.0.0.7:8080", Variant: "v2", Region: "eu-west", Capacity: 100,
+	client, stop := donatest.Stub("10.0.0.6:8080") // in a program: dona.Dial
+	defer stop()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+
+	reg, err := client.Register(ctx, dona.OwnEndpoint{
+		Service: "checkout", ID: "checkout-7f9c", Address: "10.0.0.7:8080", Variant: "v2", Region: "eu-west",
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	own.SetLoad(0.4, 40)
-	// … at the end:
-	own.Drain()
-	if err := own.Close(ctx); err != nil {
-		log.Print(err)
-	}
+	fmt.Println("registered:", reg.Wait(ctx) == nil)
+
+	// To shut down: drain, stop your server, and then deregister.
+	fmt.Println("drained:", reg.DrainAndWait(ctx) == nil)
+	fmt.Println("deregistered:", reg.Close(ctx) == nil)
+	// Output:
+	// registered: true
+	// drained: true
+	// deregistered: true
 }
 
-// Why a request goes where it goes.
+// Trace a routing decision without a client.
 func ExampleExplain() {
 	snapshot := &donav1.ConfigSnapshot{Service: "checkout", Version: 7,
 		Endpoints: []*donav1.Endpoint{
@@ -99,7 +129,7 @@ func ExampleExplain() {
 	// weight v1
 }
 
-// A server at the edge routes requests from outside by the ingress rules.
+// Route external requests by the ingress rules. This example requires a running host.
 func ExampleClient_Ingress() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

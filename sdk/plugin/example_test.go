@@ -3,52 +3,69 @@ package plugin_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"net/http/httptest"
 	"syscall"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
 
-// A whole analysis plugin: this is its main.
-func Example() {
-	plugin.Serve(plugin.Analysis("error-share", "0.1.0", evaluate))
-}
-
-// evaluate measures what the host itself counted of the canary.
-func evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
-	w := req.GetCanary()
-	if w.GetRequests() == 0 {
-		return nil, nil // nothing measured: MISSING
+// This analysis measures the canary's error rate. To unit test a plugin, call its function.
+func ExampleAnalysis() {
+	evaluate := func(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
+		w := req.GetCanary()
+		if w.GetRequests() == 0 {
+			return nil, nil // no data: MISSING
+		}
+		return &pluginv1.EvaluateReply{Value: float64(w.GetErrors()) / float64(w.GetRequests()), HasValue: true}, nil
 	}
-	share := float64(w.GetErrors()) / float64(w.GetRequests())
-	return &pluginv1.EvaluateReply{Value: share, HasValue: true}, nil
+	p := plugin.Analysis("error-rate", "0.1.0", evaluate) // in main: plugin.Serve(p)
+
+	reply, err := evaluate(context.Background(), &pluginv1.EvaluateRequest{Canary: &pluginv1.Window{Requests: 200, Errors: 5}})
+	fmt.Println(p.Name(), reply.GetValue(), err)
+	// Output: error-rate 0.025 <nil>
 }
 
-// A whole probe plugin: it dials an endpoint.
+// This strategy weights each candidate by its capacity.
+func ExampleStrategy() {
+	compile := func(_ context.Context, req *pluginv1.CompileRequest) (*pluginv1.CompileReply, error) {
+		plan := &donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_ROUND_ROBIN, Weights: map[string]uint32{}}
+		for _, c := range req.GetCandidates() {
+			plan.Weights[c.GetId()] = min(max(c.GetCapacity(), 1), 1_000_000)
+		}
+		return &pluginv1.CompileReply{Plan: plan}, nil
+	}
+	p := plugin.Strategy("by-capacity", "0.1.0", compile) // in main: plugin.Serve(p)
+
+	reply, err := compile(context.Background(), &pluginv1.CompileRequest{Candidates: []*pluginv1.Candidate{{Id: "a", Capacity: 30}, {Id: "b"}}})
+	fmt.Println(p.Name(), reply.GetPlan().GetWeights(), err)
+	// Output: by-capacity map[a:30 b:1] <nil>
+}
+
+// This probe opens a TCP connection to an endpoint.
 func ExampleProbe() {
-	plugin.Serve(plugin.Probe("dial", "0.1.0", dial))
-}
-
-func dial(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", req.GetEndpointAddress())
-	if err != nil {
-		return undialled(ctx, err)
+	check := func(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", req.GetEndpointAddress())
+		failure := controlplanev1.HealthObservation_RESULT_FAILURE
+		switch {
+		case err == nil:
+			return &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_SUCCESS}, conn.Close()
+		case errors.Is(err, syscall.ECONNREFUSED):
+			return &pluginv1.CheckReply{Result: failure, ErrorClass: controlplanev1.ErrorClass_ERROR_CLASS_REFUSED}, nil
+		case ctx.Err() != nil:
+			return &pluginv1.CheckReply{Result: failure, ErrorClass: controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT}, nil
+		}
+		return nil, err // the endpoint may not be at fault: INCONCLUSIVE
 	}
-	return &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_SUCCESS}, conn.Close()
-}
+	p := plugin.Probe("dial", "0.1.0", check) // in main: plugin.Serve(p)
 
-// undialled says whose fault it is.
-func undialled(ctx context.Context, err error) (*pluginv1.CheckReply, error) {
-	reply := &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_FAILURE}
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
-		reply.ErrorClass = controlplanev1.ErrorClass_ERROR_CLASS_REFUSED
-	case ctx.Err() != nil:
-		reply.ErrorClass = controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT
-	default:
-		return nil, err // it could not even try: INCONCLUSIVE
-	}
-	return reply, nil
+	endpoint := httptest.NewServer(nil)
+	defer endpoint.Close()
+	reply, err := check(context.Background(), &pluginv1.CheckRequest{EndpointAddress: endpoint.Listener.Addr().String()})
+	fmt.Println(p.Name(), reply.GetResult(), err)
+	// Output: dial RESULT_SUCCESS <nil>
 }

@@ -1,6 +1,5 @@
-// Package donatest runs a real dona-host for the tests of the SDK's adapters: a
-// process of its own, built from this module, on loopback and a folder that the
-// test owns.
+// Package donatest provides hosts for the SDK's tests and examples: a real dona-host process on
+// loopback ([Start]), and in-memory fakes ([NewNetwork], [Stub]).
 package donatest
 
 import (
@@ -52,7 +51,8 @@ var program = sync.OnceValues(func() (string, error) {
 	}
 	buildDir = dir
 	name := filepath.Join(dir, "dona-host")
-	if out, err := exec.Command("go", "build", "-o", name, "github.com/dodona-project/dodona/cmd/dona-host").CombinedOutput(); err != nil {
+	// Unlike go build, go run keeps the linked program in the build cache.
+	if out, err := exec.Command("go", "run", "-exec=cp", "github.com/dodona-project/dodona/cmd/dona-host", name).CombinedOutput(); err != nil {
 		return "", errors.Join(fmt.Errorf("build dona-host: %w\n%s", err, out), os.RemoveAll(dir))
 	}
 	return name, nil

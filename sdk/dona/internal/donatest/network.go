@@ -3,6 +3,7 @@ package donatest
 import (
 	"context"
 	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
@@ -181,4 +183,48 @@ func (n *Network) compare(what string, got []string, want string) {
 	if strings.Join(got, ", ") != want {
 		n.t.Errorf("%s: got %q, want %q", what, got, want)
 	}
+}
+
+// Stub stands in for dona.Dial in examples. It returns a ready client of an in-memory host that
+// accepts registrations. The service checkout has one endpoint, at address in eu-west, and a
+// boolean flag new-cart that is true for the country CH. stop closes the client and the host.
+func Stub(address string) (client *dona.Client, stop func()) {
+	s := &donav1.ConfigSnapshot{
+		Service: "checkout", Version: 1,
+		Endpoints: []*donav1.Endpoint{{Id: "checkout-1", Address: address, Variant: "v1", Region: "eu-west", LbWeight: 100}},
+		Flags: []*donav1.FlagRule{{
+			Flag: "new-cart", Type: donav1.FlagType_FLAG_TYPE_BOOL, HashVersion: 2, DefaultVariant: "off",
+			Values:    []*donav1.FlagValue{{Variant: "on", Json: "true"}, {Variant: "off", Json: "false"}},
+			Targeting: []*donav1.TargetingRule{{Attribute: "country", Values: []string{"CH"}, Variant: "on"}},
+		}},
+	}
+	sum := digest.OfSnapshot(s)
+	s.Checksum = sum[:]
+	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
+	donav1.RegisterControlPlaneServer(server, stub{&Network{snapshot: s}})
+	go func() { _ = server.Serve(listener) }()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+	client, err := dona.Dial(ctx, "stub:1", dona.WithDialer(dial))
+	if err == nil {
+		err = client.Service(s.Service).Ready(ctx)
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	return client, func() { _ = client.Close(); server.Stop() }
+}
+
+type stub struct{ *Network }
+
+func (stub) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpointServer) error {
+	for err := stream.SendHeader(metadata.Pairs("dona-lease-id", "lease-1")); err == nil; {
+		_, err = stream.Recv()
+	}
+	return stream.SendAndClose(&donav1.RegisterAck{})
+}
+
+func (stub) GetDrainStatus(context.Context, *donav1.GetDrainStatusRequest) (*donav1.DrainStatus, error) {
+	return &donav1.DrainStatus{Withdrawn: true}, nil
 }
