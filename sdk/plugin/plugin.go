@@ -12,11 +12,12 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/internal/version"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
-// SDKVersion is reported to the host with every description.
-const SDKVersion = "0.1.0"
+// SDKVersion is the SDK version that plugins report. It ends in -dev between releases.
+const SDKVersion = version.Source
 
 // AnalysisFunc measures one signal of a canary. It must return when ctx is done. An error or a
 // nil or empty reply counts as MISSING: the rollout waits and is not promoted.
