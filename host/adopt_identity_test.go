@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -40,10 +40,7 @@ func initCluster(t *testing.T, extra map[string]string) (map[string]string, svid
 
 // adminClient opens a new connection, which verifies both certificates.
 func (r *running) adminClient(source identity.Source) donav1.HostAdminClient {
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(source))))
-	check(r.t, err)
-	r.t.Cleanup(func() { _ = conn.Close() })
-	return donav1.NewHostAdminClient(conn)
+	return donav1.NewHostAdminClient(r.connect(credentials.NewTLS(identity.ClientTLS(source))))
 }
 
 func TestAdoptingAnEmptyStoreKeepsIdentities(t *testing.T) {
@@ -69,18 +66,17 @@ func TestAdoptingAnEmptyStoreKeepsIdentities(t *testing.T) {
 
 	server.Do("FLUSHALL")
 	client := first.adminClient(admin)
-	until(t, "a foreign store", func() bool {
+	testwait.Until(t, "a foreign store", func() bool {
 		h, err := client.GetHost(ctx, &donav1.GetHostRequest{})
 		return err == nil && strings.HasPrefix(h.StoreState, "foreign")
 	})
-	_, err = client.AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "lost"})
-	check(t, err)
+	adopt(t, client, "lost")
 	for _, r := range hosts {
-		until(t, "a renewal", func() bool { _, err := identity.Renew(ctx, r.grpc, admin); return err == nil })
+		testwait.Until(t, "a renewal", func() bool { _, err := identity.Renew(ctx, r.grpc, admin); return err == nil })
 		_, err := os.Stat(filepath.Join(r.dir, "ca", filepath.Base(keys[0])))
 		check(t, err)
 		client := r.adminClient(admin)
-		until(t, "the revocation", func() bool {
+		testwait.Until(t, "the revocation", func() bool {
 			list, _ := client.ListIdentities(ctx, &donav1.ListIdentitiesRequest{})
 			return len(list.GetIdentities()) > 0 && list.Identities[len(list.Identities)-1].RevokedUnix != 0
 		})

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
@@ -55,7 +56,7 @@ func TestArchiveOnASmallRedis(t *testing.T) {
 	}
 	eventually := func(what string, call func() error) {
 		t.Helper()
-		until(t, what, func() bool {
+		testwait.Until(t, what, func() bool {
 			err := call()
 			if status.Code(err) != codes.Unavailable {
 				check(t, err)
@@ -82,12 +83,12 @@ func TestArchiveOnASmallRedis(t *testing.T) {
 		}
 		eventually("a report", func() error { _, err := donav1.NewControlPlaneClient(web).ReportStats(ctx, b); return err })
 	}
-	until(t, "segments on both hosts", func() bool { return segments(hosts[0]) > 0 && segments(hosts[0]) == segments(hosts[1]) })
+	testwait.Until(t, "segments on both hosts", func() bool { return segments(hosts[0]) > 0 && segments(hosts[0]) == segments(hosts[1]) })
 	for i, admin := range admins {
 		var pages []attest.Page
 		for request := (&donav1.AttestationRequest{Service: "web", FromSeq: 1}); request.FromSeq != 0; {
 			var reply *donav1.AttestationReply
-			until(t, "an attestation", func() bool { // the last segment may still be on its way
+			testwait.Until(t, "an attestation", func() bool { // the last segment may still be on its way
 				reply, err = donav1.NewControlPlaneClient(admin).GetAttestation(ctx, request)
 				return err == nil
 			})
@@ -113,5 +114,5 @@ func TestArchiveOnASmallRedis(t *testing.T) {
 		_, err := admin.PruneAudit(ctx, &donav1.PruneAuditRequest{OlderThanSeconds: new(uint32), Delete: true})
 		return err
 	})
-	until(t, "both hosts to delete their segments", func() bool { return segments(hosts[0])+segments(hosts[1]) == 0 })
+	testwait.Until(t, "both hosts to delete their segments", func() bool { return segments(hosts[0])+segments(hosts[1]) == 0 })
 }

@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/audit"
@@ -31,9 +29,7 @@ func TestAttestationKey(t *testing.T) {
 	file := filepath.Join(dir, "attestation.key")
 	recorded := func() (id string) {
 		st, err := embedded.Open(dir, embedded.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		defer func() { _ = st.Close() }()
 		var have statev1.AttestationKey
 		if err := st.View(context.Background(), func(tx store.ReadTx) error {
@@ -47,37 +43,22 @@ func TestAttestationKey(t *testing.T) {
 	var id string
 	for tries := 0; id == "" && tries < 10; tries++ { // a host that is stopped at once may not have come to it
 		r := start(t, map[string]string{"data-dir": dir})
-		conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		conn := r.dial()
 		reply, err := donav1.NewControlPlaneClient(conn).GetAttestation(context.Background(), &donav1.AttestationRequest{Service: audit.HostChain, Nonce: "n"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := conn.Close(); err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
+		check(t, conn.Close())
 		public, err := os.ReadFile(filepath.Join(dir, "attestation.pem"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		key, err := attest.ParseKey(public)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if _, err := attest.Verify([]attest.Page{{Report: reply.ReportJson, Signature: reply.Signature}}, attest.Options{Key: key}); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.stop(); err != nil {
-			t.Fatal(err)
-		}
+		check(t, r.stop())
 		id = recorded()
 	}
 	key, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	s, err := audit.OpenSigner(file, false)
 	if err != nil || s.KeyID() != id {
 		t.Fatalf("%v, the store knows %q", err, id)
@@ -107,16 +88,12 @@ func TestAttestationKey(t *testing.T) {
 			t.Errorf("%s: %v, want a refusal with %q", what, err, want)
 		}
 	}
-	if err := os.Chmod(file, 0o640); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.Chmod(file, 0o640))
 	refused("a key that its group may read", "chmod 600", "")
 	if _, err := try(true, ""); !errors.Is(err, store.ErrRefused) {
 		t.Errorf("with dev, a key that its group may read: %v", err)
 	}
-	if err := os.Remove(file); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.Remove(file))
 	refused("no key", "attestation key "+file+" is missing", "")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("a refused start made a key")
@@ -133,9 +110,7 @@ func TestAttestationKey(t *testing.T) {
 	if _, err := try(false, filepath.Join(t.TempDir(), "none.key")); !errors.As(err, &wrong) || !strings.Contains(err.Error(), "audit.key_file") {
 		t.Errorf("a named key that is not there: %v", err)
 	}
-	if err := os.WriteFile(file, key, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(file, key, 0o600))
 	if got := recorded(); got != id {
 		t.Errorf("the store now knows %s", got)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 )
 
 // slowHealth answers a check once it is let go, and a watch never.
@@ -32,17 +34,17 @@ func (s *slowHealth) Watch(_ *grpc_health_v1.HealthCheckRequest, stream grpc.Ser
 	return stream.Context().Err()
 }
 
-// TestDrain: a call that is under way has its answer, and one that does not end is cut.
-func TestDrain(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+// A call in flight gets its response, and one that never ends is canceled at the limit.
+func TestDrain(t *testing.T) { synctest.Test(t, testDrain) }
+
+func testDrain(t *testing.T) {
+	l := bufconn.Listen(1 << 16)
 	server, slow := grpc.NewServer(), &slowHealth{called: make(chan string, 2), letGo: make(chan struct{})}
 	grpc_health_v1.RegisterHealthServer(server, slow)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
-	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:///host", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +64,7 @@ func TestDrain(t *testing.T) {
 	time.AfterFunc(200*time.Millisecond, func() { close(slow.letGo) })
 	began := time.Now()
 	drain(server, 2*time.Second)
-	if took := time.Since(began); took < 2*time.Second {
+	if took := time.Since(began); took != 2*time.Second {
 		t.Errorf("it ended after %v with a call under way", took)
 	}
 	if err := <-answered; err != nil {

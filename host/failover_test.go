@@ -7,12 +7,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -22,11 +21,9 @@ import (
 func startOnRedis(t *testing.T, url string) (*running, donav1.ControlPlaneClient, donav1.HostAdminClient) {
 	t.Helper()
 	r := start(t, map[string]string{"store": url, "heartbeat": "500ms", "restart-grace": "1s"})
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	until(t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
-	return r, donav1.NewControlPlaneClient(conn), donav1.NewHostAdminClient(conn)
+	admin, control := r.clients()
+	r.waitReady()
+	return r, control, admin
 }
 
 func TestClientsLeaveAHostWithoutItsStore(t *testing.T) {
@@ -52,19 +49,19 @@ func TestClientsLeaveAHostWithoutItsStore(t *testing.T) {
 	check(t, err)
 	check(t, registration.Wait(t.Context()))
 	web := client.Service("web")
-	until(t, "a watch on the first host", func() bool { return web.Status().Host == first.grpc })
+	testwait.Until(t, "a watch on the first host", func() bool { return web.Status().Host == first.grpc })
 	lease := registration.LeaseID()
 
 	link.Decide(func([]byte) redistest.Cut { return redistest.Before })
-	until(t, "the watch to be marked stale", func() bool { return web.Status().Problem != nil })
+	testwait.Until(t, "the watch to be marked stale", func() bool { return web.Status().Problem != nil })
 	late, err := dona.Dial(t.Context(), first.grpc)
 	check(t, err)
 	defer func() { _ = late.Close() }()
-	until(t, "a new client to get the cached snapshot", func() bool { return late.Service("web").Status().Version != 0 })
+	testwait.Until(t, "a new client to get the cached snapshot", func() bool { return late.Service("web").Status().Version != 0 })
 
 	secondReachable.Store(true)
-	until(t, "the watch to move", func() bool { return web.Status().Host == second.grpc })
-	until(t, "the registration to move", func() bool { return registration.Problem() == nil && registration.LeaseID() != lease })
+	testwait.Until(t, "the watch to move", func() bool { return web.Status().Host == second.grpc })
+	testwait.Until(t, "the registration to move", func() bool { return registration.Problem() == nil && registration.LeaseID() != lease })
 	reply, err := control.GetStatus(t.Context(), &donav1.GetStatusRequest{Service: "web"})
 	if err != nil || len(reply.Config.Endpoints) != 1 {
 		t.Errorf("the second host has %v, %v", reply.GetConfig(), err)
@@ -100,14 +97,13 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 		return all
 	}
 	web := client.Service("web")
-	until(t, "the rule and the snapshot", func() bool { return prefixes() == "/old" && web.Status().Version != 0 })
+	testwait.Until(t, "the rule and the snapshot", func() bool { return prefixes() == "/old" && web.Status().Version != 0 })
 
 	server.Do("FLUSHALL")
-	until(t, "a foreign store", func() bool { _, body := first.get("/readyz"); return strings.Contains(body, "foreign") })
+	testwait.Until(t, "a foreign store", func() bool { _, body := first.get("/readyz"); return strings.Contains(body, "foreign") })
 	version := web.Status().Version
-	_, err = admin.AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "lost"})
-	check(t, err)
-	until(t, "the endpoint to register again", func() bool {
+	adopt(t, admin, "lost")
+	testwait.Until(t, "the endpoint to register again", func() bool {
 		reply, _ := otherControl.GetStatus(ctx, &donav1.GetStatusRequest{Service: "web"})
 		return len(reply.GetConfig().GetEndpoints()) == 1
 	})
@@ -120,7 +116,7 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 			t.Errorf("a new watch got %v", err)
 		}
 	}
-	until(t, "the client to learn why", func() bool {
+	testwait.Until(t, "the client to learn why", func() bool {
 		problem := web.Status().Problem
 		return problem != nil && strings.Contains(problem.Error(), "dona store release")
 	})
@@ -133,7 +129,7 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 			t.Fatalf("release returned %v, %v, want %t", reply, err, want)
 		}
 	}
-	until(t, "the restored configuration", func() bool { return prefixes() == "/new" && web.Status().Version > version })
+	testwait.Until(t, "the restored configuration", func() bool { return prefixes() == "/new" && web.Status().Version > version })
 	if h, err := otherAdmin.GetHost(ctx, &donav1.GetHostRequest{}); err != nil || strings.Contains(strings.Join(h.Alarms, "\n"), "release") {
 		t.Errorf("after the release the other host reports %v, %v", h, err)
 	}

@@ -3,6 +3,7 @@ package host_test
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -20,12 +21,15 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/host/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -33,7 +37,7 @@ import (
 // they wait.
 func TestMain(m *testing.M) {
 	builtin.Dispatch()                 // the host starts this program again as its plugins
-	_ = flag.Set("test.parallel", "4") // the command line wins
+	_ = flag.Set("test.parallel", "8") // the command line wins
 	// Here, as tests that run beside one another have one environment.
 	_ = os.Setenv(secretVariable, "dan:"+planted+"-of-env")
 	goleak.VerifyTestMain(m)
@@ -41,12 +45,13 @@ func TestMain(m *testing.M) {
 
 // running is a host in this process, with real plugin processes.
 type running struct {
-	t          *testing.T
-	dir        string
-	grpc, http string
-	stop       func() error
-	log        *bytes.Buffer // of all levels
-	host       *host.Host
+	t              *testing.T
+	dir            string
+	grpc, http     string
+	ops, bootstrap string // empty if the host has no such listener
+	stop           func() error
+	log            *bytes.Buffer // of all levels
+	host           *host.Host
 }
 
 // start starts one; flags are added to what every one of these hosts is told.
@@ -60,14 +65,10 @@ func start(t *testing.T, flags map[string]string) *running {
 	}
 	dir = all["data-dir"]
 	c, err := config.Load("", nil, all)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	log := &bytes.Buffer{}
 	h, err := host.New(c, hclog.New(&hclog.LoggerOptions{Output: log, Level: hclog.Trace}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- h.Run(ctx) }()
@@ -82,7 +83,7 @@ func start(t *testing.T, flags map[string]string) *running {
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(20 * time.Second):
+		case <-time.After(patience):
 			return fmt.Errorf("the host did not stop")
 		}
 	}
@@ -94,7 +95,7 @@ func start(t *testing.T, flags map[string]string) *running {
 			t.Logf("the host's log:\n%s", log)
 		}
 	})
-	until(t, "host.json", func() bool {
+	testwait.Until(t, "host.json", func() bool {
 		select {
 		case err := <-done:
 			stopped = true
@@ -103,13 +104,13 @@ func start(t *testing.T, flags map[string]string) *running {
 		}
 		text, err := os.ReadFile(filepath.Join(dir, "host.json"))
 		var where struct {
-			GRPC, HTTP string
-			PID        int
+			GRPC, HTTP, Ops, Bootstrap string
+			PID                        int
 		}
 		if err != nil || json.Unmarshal(text, &where) != nil || where.PID != os.Getpid() {
 			return false
 		}
-		r.grpc, r.http = where.GRPC, where.HTTP
+		r.grpc, r.http, r.ops, r.bootstrap = where.GRPC, where.HTTP, where.Ops, where.Bootstrap
 		return true
 	})
 	return r
@@ -119,33 +120,51 @@ func start(t *testing.T, flags map[string]string) *running {
 // beside one another, and others beside them.
 const patience = 2 * time.Minute
 
-func until(t *testing.T, what string, ok func() bool) {
+// connect opens a gRPC connection that is closed when the test ends.
+func (r *running) connect(creds credentials.TransportCredentials) *grpc.ClientConn {
+	r.t.Helper()
+	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(creds))
+	check(r.t, err)
+	r.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// dial connects without TLS.
+func (r *running) dial() *grpc.ClientConn { return r.connect(insecure.NewCredentials()) }
+
+func (r *running) clients() (donav1.HostAdminClient, donav1.ControlPlaneClient) {
+	conn := r.dial()
+	return donav1.NewHostAdminClient(conn), donav1.NewControlPlaneClient(conn)
+}
+
+func (r *running) waitReady() {
+	r.t.Helper()
+	testwait.Until(r.t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
+}
+
+// unusedAddress returns a loopback address that is reserved for this test and rejects connections.
+func unusedAddress(t *testing.T) string {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	late := time.NewTimer(patience)
-	defer late.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("waited %s for %s", patience, what)
-		}
-	}
+	address, err := loopback.Free()
+	check(t, err)
+	return address
 }
 
 func (r *running) get(path string) (code int, body string) {
-	r.t.Helper()
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	resp, err := client.Get("http://" + r.http + path)
+	return httpGet(r.t, nil, "http://"+r.http+path)
+}
+
+// httpGet sends a request on a new connection. If that fails, it returns 0 and the error.
+func httpGet(t *testing.T, config *tls.Config, url string) (code int, body string) {
+	t.Helper()
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: patience}
+	resp, err := client.Get(url)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	check(t, err)
 	return resp.StatusCode, string(text)
 }
 
@@ -180,12 +199,8 @@ func TestHost(t *testing.T) {
 	if code, _ := r.get("/healthz"); code != 200 {
 		t.Errorf("/healthz answers %d", code)
 	}
-	until(t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
+	r.waitReady()
+	conn := r.dial()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	health, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
@@ -200,9 +215,7 @@ func TestHost(t *testing.T) {
 		types[m[1]] = m[2]
 	}
 	page, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	listed, labels := map[string]string{}, labelsOf(text)
 	for _, m := range metricRow.FindAllStringSubmatch(string(page), -1) {
 		listed[m[1]] = m[2]
@@ -220,12 +233,11 @@ func TestHost(t *testing.T) {
 			t.Errorf("docs/metrics.md lists %s, which the host does not export", name)
 		}
 	}
-	began := time.Now()
 	if err := r.stop(); err != nil {
 		t.Error(err)
 	}
-	if took := time.Since(began); took > 15*time.Second { // the promise is 5 s; this is no timing test
-		t.Errorf("stopping took %v", took)
+	if ctx.Err() != nil {
+		t.Error("the host stopped only after its client's streams had timed out")
 	}
 	if _, err := os.Stat(filepath.Join(r.dir, "host.json")); !os.IsNotExist(err) {
 		t.Errorf("host.json after the stop: %v", err)
@@ -259,7 +271,7 @@ func use(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
 	_, err = client.SetFlag(ctx, &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
 	check(t, err)
 	_, err = client.StartRollout(ctx, &donav1.StartRolloutRequest{Service: "web", CanaryVariant: "v2", StableVariant: "v1", Steps: []uint32{50, 100}, StepSeconds: 60, MinRequests: 1,
-		Analysis: []*donav1.AnalysisQuery{{Name: "up", PrometheusUrl: "http://127.0.0.1:1", Query: "up", MaxValue: 1}}})
+		Analysis: []*donav1.AnalysisQuery{{Name: "up", PrometheusUrl: "http://" + unusedAddress(t), Query: "up", MaxValue: 1}}})
 	check(t, err)
 	canary, err := client.RegisterEndpoint(ctx)
 	check(t, err)
@@ -267,7 +279,7 @@ func use(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
 	_, err = client.ReportStats(ctx, &donav1.StatsBatch{ReporterId: "r", Sequence: 1, Calls: []*donav1.CallOutcome{
 		{Service: "web", Variant: "v1", EndpointId: "a", Success: true, UnixMs: time.Now().UnixMilli()}}})
 	check(t, err)
-	until(t, "a measurement", func() bool {
+	testwait.Until(t, "a measurement", func() bool {
 		s, err := client.GetStatus(ctx, &donav1.GetStatusRequest{Service: "web"})
 		return err == nil && len(s.GetRollout().GetAnalysis()) > 0 && s.Rollout.Analysis[0].CheckedUnix > 0
 	})

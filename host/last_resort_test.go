@@ -2,18 +2,15 @@ package host_test
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -25,11 +22,7 @@ func (r *running) enrollService(admin identity.Source, service string) svidtest.
 	r.t.Helper()
 	token, err := r.adminClient(admin).CreateToken(r.t.Context(), &donav1.CreateTokenRequest{Service: service, TtlSeconds: 600})
 	check(r.t, err)
-	text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
-	check(r.t, err)
-	var where struct{ Bootstrap string }
-	check(r.t, json.Unmarshal(text, &where))
-	svid, err := identity.Bootstrap(r.t.Context(), where.Bootstrap, identity.Request{Token: token.Token})
+	svid, err := identity.Bootstrap(r.t.Context(), r.bootstrap, identity.Request{Token: token.Token})
 	check(r.t, err)
 	return svidtest.Source{SVID: svid.X509, Bundle: svid.Bundle}
 }
@@ -38,6 +31,7 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
+	t.Parallel()
 	for _, stillListed := range []bool{false, true} {
 		t.Run(map[bool]string{false: "missed heartbeats", true: "host restarted"}[stillListed], func(t *testing.T) {
 			t.Parallel()
@@ -48,9 +42,7 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 			flags, admin := initCluster(t, map[string]string{"heartbeat": map[bool]string{false: "200ms", true: "1m"}[stillListed]})
 			r := start(t, flags)
 			owner := r.enrollService(admin, "web")
-			conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(owner))))
-			check(t, err)
-			defer func() { _ = conn.Close() }()
+			conn := r.connect(credentials.NewTLS(identity.ClientTLS(owner)))
 			stream, err := donav1.NewControlPlaneClient(conn).RegisterEndpoint(ctx)
 			check(t, err)
 			check(t, stream.Send(&donav1.EndpointHeartbeat{Service: "web", EndpointId: "a", Address: app.Listener.Addr().String(), Variant: "v1"}))
@@ -63,7 +55,7 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 			}
 			operator := r.adminClient(admin)
 			if !stillListed {
-				until(t, "the alarm", func() bool {
+				testwait.Until(t, "the alarm", func() bool {
 					h, _ := operator.GetHost(ctx, &donav1.GetHostRequest{})
 					return slices.ContainsFunc(h.GetAlarms(), func(alarm string) bool { return strings.Contains(alarm, "service web: no endpoint is eligible") })
 				})
@@ -83,7 +75,7 @@ func TestSilentEndpointServesUntilItIsRevoked(t *testing.T) {
 			}
 			_, err = operator.RevokeIdentity(ctx, &donav1.RevokeIdentityRequest{SpiffeId: "svc/web"})
 			check(t, err)
-			until(t, "the revocation", func() bool { return !serves() })
+			testwait.Until(t, "the revocation", func() bool { return !serves() })
 		})
 	}
 }

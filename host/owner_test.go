@@ -10,11 +10,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -63,21 +63,15 @@ func TestStartWithAReplicaDown(t *testing.T) {
 	flags := func(replicas string) map[string]string {
 		return map[string]string{"store": "redis://" + master.Addr, "redis-replicas": replicas, "data-dir": filepath.Join(t.TempDir(), "data"), "heartbeat": "1s"}
 	}
-	dial := func(r *running) (donav1.HostAdminClient, donav1.ControlPlaneClient) {
-		conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		check(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		return donav1.NewHostAdminClient(conn), donav1.NewControlPlaneClient(conn)
-	}
 	first := start(t, flags("1"))
-	until(t, "/readyz at first", func() bool { code, _ := first.get("/readyz"); return code == 200 })
-	admin, client := dial(first)
+	first.waitReady()
+	admin, client := first.clients()
 	setFlag := func(client donav1.ControlPlaneClient, name string) error {
 		_, err := client.SetFlag(ctx, &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: name}}, grpc.WaitForReady(true))
 		return err
 	}
 	// A hard write that is on its way when the replica goes would hide all from then on.
-	until(t, "what the host writes at its start", func() bool {
+	testwait.Until(t, "what the host writes at its start", func() bool {
 		c, err := admin.CheckStore(ctx, &donav1.CheckStoreRequest{}, grpc.WaitForReady(true))
 		return err == nil && len(c.Chains) > 0 && c.Chains[0].Entries > 0
 	})
@@ -89,11 +83,11 @@ func TestStartWithAReplicaDown(t *testing.T) {
 	}
 
 	replica.Kill()
-	until(t, "hard writes to be refused", func() bool {
+	testwait.Until(t, "hard writes to be refused", func() bool {
 		h, err := admin.GetHost(ctx, &donav1.GetHostRequest{}, grpc.WaitForReady(true))
 		return err == nil && strings.HasPrefix(h.StoreState, "durable writes are rejected")
 	})
-	_, second := dial(start(t, flags("1")))
+	_, second := start(t, flags("1")).clients()
 	watch, err := second.WatchConfig(ctx, &donav1.WatchConfigRequest{Service: "web"}, grpc.WaitForReady(true))
 	check(t, err)
 	if f, err := watch.Recv(); err != nil || len(f.Flags) != 1 {
@@ -105,7 +99,7 @@ func TestStartWithAReplicaDown(t *testing.T) {
 	if a := alarms(); strings.Contains(a, "durable writes wait for") {
 		t.Errorf("hosts with the same number of replicas: %s", a)
 	}
-	_, third := dial(start(t, flags("0"))) // lowered on purpose, and not at all hosts yet
+	_, third := start(t, flags("0")).clients() // lowered on purpose, and not at all hosts yet
 	check(t, setFlag(third, "h"))
-	until(t, "the other host to say that the numbers differ", func() bool { return strings.Contains(alarms(), "durable writes wait for 1 replicas on this host") })
+	testwait.Until(t, "the other host to say that the numbers differ", func() bool { return strings.Contains(alarms(), "durable writes wait for 1 replicas on this host") })
 }

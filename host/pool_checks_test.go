@@ -10,12 +10,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -51,9 +49,7 @@ func TestProxiesAreChecked(t *testing.T) {
 		return strings.Join(lines, ", ")
 	}
 	r := start(t, map[string]string{"check-interval": "1s", "check-timeout": "5s"})
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := r.dial()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	pools := controlplanev1.NewPoolAdminClient(conn)
@@ -84,10 +80,8 @@ routings:
 			}
 		}
 	}()
-	began := time.Now()
-	until(t, "all proxies to be available", func() bool { return len(in("AVAILABLE")) == 5 })
-	t.Logf("available after %s", time.Since(began))
-	until(t, "their exit addresses", func() bool {
+	testwait.Until(t, "all proxies to be available", func() bool { return len(in("AVAILABLE")) == 5 })
+	testwait.Until(t, "their exit addresses", func() bool {
 		n := 0
 		for _, p := range in("AVAILABLE") {
 			if p.EgressIp == "198.51.100.7" && p.LastCheckedAt != nil {
@@ -103,12 +97,12 @@ routings:
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(life) }()
 	defer func() { end(); <-ended }()
-	until(t, "the worker to have them", func() bool { v := w.View(); return v != nil && v.Proxies() == 5 })
+	testwait.Until(t, "the worker to have them", func() bool { v := w.View(); return v != nil && v.Proxies() == 5 })
 
 	// One dies: it is suspect, then unhealthy, and the others go on.
 	dead := good[0].Proxy()
 	good[0].Close()
-	until(t, "the dead one to be unhealthy", func() bool {
+	testwait.Until(t, "the dead one to be unhealthy", func() bool {
 		bad := in("UNHEALTHY")
 		return len(bad) == 1 && bad[0].Proxy.Port == dead.Port && bad[0].LastError != ""
 	})
@@ -118,7 +112,7 @@ routings:
 
 	// The target refuses everybody: that is the target's, and the brake's.
 	shut.Store(true)
-	until(t, "the brake of the target's lane", func() bool {
+	testwait.Until(t, "the brake of the target's lane", func() bool {
 		resp, err := pools.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
 		check(t, err)
 		for _, u := range resp.Upstreams {
@@ -131,7 +125,7 @@ routings:
 	if n := len(in("AVAILABLE")); n != 4 {
 		t.Errorf("%d are available, and only a target is down", n)
 	}
-	until(t, "the routing to be denied, once that has gone on", func() bool {
+	testwait.Until(t, "the routing to be denied, once that has gone on", func() bool {
 		n := 0
 		for _, p := range in("AVAILABLE") {
 			if len(p.Proxy.DeniedRoutings) == 1 && p.Proxy.DeniedRoutings[0] == "site" {
@@ -141,7 +135,7 @@ routings:
 		return n == 2
 	})
 	shut.Store(false)
-	until(t, "the routing to be allowed again", func() bool {
+	testwait.Until(t, "the routing to be allowed again", func() bool {
 		for _, p := range in("AVAILABLE") {
 			if len(p.Proxy.DeniedRoutings) > 0 {
 				return false

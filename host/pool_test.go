@@ -10,10 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 )
 
@@ -34,9 +33,7 @@ func TestPool(t *testing.T) {
 	write("secrets/dc", "ada:planted-password\n")
 	write("lists/spare.txt", "192.0.2.9:1080:bob:planted-inline\n192.0.2.10:1080\n")
 	r := start(t, map[string]string{"pool-tokens-file": tokens, "pool-secrets-dir": filepath.Join(dir, "secrets"), "pool-lists-dir": filepath.Join(dir, "lists")})
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := r.dial()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	pools := controlplanev1.NewPoolAdminClient(conn)
@@ -48,7 +45,7 @@ upstreams:
 routings:
   - {name: all, upstreams: [{name: dc}, {name: spare}], strategy: least-connections}
 `)
-	until(t, "the listed proxies", func() bool {
+	testwait.Until(t, "the listed proxies", func() bool {
 		resp, err := pools.ListProxies(ctx, &controlplanev1.ListProxiesRequest{})
 		check(t, err)
 		versions := 0
@@ -100,7 +97,7 @@ routings:
 // it names.
 func publish(ctx context.Context, t *testing.T, pools controlplanev1.PoolAdminClient, yaml string) {
 	t.Helper()
-	until(t, "the configuration to be published", func() bool {
+	testwait.Until(t, "the configuration to be published", func() bool {
 		_, err := pools.PublishConfig(ctx, &controlplanev1.PublishConfigRequest{Yaml: yaml})
 		if status.Code(err) == codes.Unavailable {
 			return false

@@ -5,9 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -16,9 +14,7 @@ func TestOnlyListedReportersCanRollBack(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	r := start(t, nil)
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := r.dial()
 	control := donav1.NewControlPlaneClient(conn)
 	client, err := dona.Dial(ctx, r.grpc)
 	check(t, err)
@@ -39,7 +35,7 @@ func TestOnlyListedReportersCanRollBack(t *testing.T) {
 		check(t, err)
 		return latest.Rollout
 	}
-	until(t, "the first step", func() bool { return rollout().GetState() == donav1.RolloutStatus_STATE_PROGRESSING })
+	testwait.Until(t, "the first step", func() bool { return rollout().GetState() == donav1.RolloutStatus_STATE_PROGRESSING })
 	report := func(caller string, success bool, count uint32) {
 		_, err := control.ReportStats(ctx, &donav1.StatsBatch{Calls: []*donav1.CallOutcome{{Service: "web", Variant: "v2", CallerService: caller,
 			Success: success, Count: count, LatencyUs: 1000, UnixMs: time.Now().UnixMilli(), ConfigVersion: latest.Config.Version}}})
@@ -50,7 +46,7 @@ func TestOnlyListedReportersCanRollBack(t *testing.T) {
 	report("", false, 100)
 	report("edge", true, 7)
 	report("shop", false, 20)
-	until(t, "the rollback", func() bool { return rollout().GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK })
+	testwait.Until(t, "the rollback", func() bool { return rollout().GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK })
 	if reason := rollout().GetReason(); !strings.Contains(reason, "20 of 27") || !strings.HasSuffix(reason, "reported by shop (20 of 20 failed), edge (0 of 7 failed)") {
 		t.Errorf("the reason is %q", reason)
 	}

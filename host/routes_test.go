@@ -1,11 +1,8 @@
 package host_test
 
 import (
-	"encoding/json"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -30,12 +27,8 @@ func post(t *testing.T, url, header, value string) (code int, body string) {
 func TestHostAndOriginChecks(t *testing.T) {
 	t.Parallel()
 	r := start(t, map[string]string{"http-ops-listen": "127.0.0.1:0", "http-allowed-hosts": "Dona.example"})
-	var where struct{ Ops string }
-	text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
-	check(t, err)
-	check(t, json.Unmarshal(text, &where))
 	// An accepted extraction fails for lack of an Idempotency-Key.
-	for url, accepted := range map[string]int{r.http + listServices: 200, r.http + "/v1/extractions": 400, where.Ops + "/v1/extractions": 400} {
+	for url, accepted := range map[string]int{r.http + listServices: 200, r.http + "/v1/extractions": 400, r.ops + "/v1/extractions": 400} {
 		address, _, _ := strings.Cut(url, "/")
 		for header, want := range map[string]int{
 			"Host localhost:1": accepted, "Host [::1]:1": accepted, "Host dona.EXAMPLE:8443": accepted,
@@ -49,7 +42,7 @@ func TestHostAndOriginChecks(t *testing.T) {
 			}
 		}
 	}
-	scrape, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+where.Ops+"/metrics", nil)
+	scrape, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+r.ops+"/metrics", nil)
 	check(t, err)
 	scrape.Close, scrape.Host = true, "node.example"
 	resp, err := http.DefaultClient.Do(scrape)
@@ -57,7 +50,7 @@ func TestHostAndOriginChecks(t *testing.T) {
 	if check(t, resp.Body.Close()); resp.StatusCode != http.StatusOK {
 		t.Errorf("a scrape by machine name returned %d", resp.StatusCode)
 	}
-	if code, _ := post(t, "http://"+where.Ops+listServices, "Accept", "*/*"); code != http.StatusNotFound {
+	if code, _ := post(t, "http://"+r.ops+listServices, "Accept", "*/*"); code != http.StatusNotFound {
 		t.Errorf("an RPC on the ops listener returned %d", code)
 	}
 }

@@ -18,15 +18,14 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -125,12 +124,10 @@ func noSecretStays(t *testing.T, flags map[string]string) *told {
 		all[k] = v
 	}
 	r := start(t, all)
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := r.dial()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	until(t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
+	r.waitReady()
 	pools := controlplanev1.NewPoolAdminClient(conn)
 	document := `
 cluster: {id: c1}
@@ -154,11 +151,11 @@ routings:
 		_, err := pools.PublishConfig(ctx, &controlplanev1.PublishConfigRequest{Yaml: wrong})
 		seen.refused("the refusal of "+what, err, codes.InvalidArgument)
 	}
-	_, err = pools.ImportProxies(ctx, &controlplanev1.ImportProxiesRequest{Upstream: "dc", List: "http://ada:" + planted + "-imported@192.0.2.5:3128\n192.0.2.6:3128:ada:" + planted + "-imported\n"})
+	_, err := pools.ImportProxies(ctx, &controlplanev1.ImportProxiesRequest{Upstream: "dc", List: "http://ada:" + planted + "-imported@192.0.2.5:3128\n192.0.2.6:3128:ada:" + planted + "-imported\n"})
 	seen.refused("the refusal of an import", err, codes.InvalidArgument)
 
 	var proxies []*controlplanev1.ProxyStatus
-	until(t, "the proxies", func() bool {
+	testwait.Until(t, "the proxies", func() bool {
 		resp, err := pools.ListProxies(ctx, &controlplanev1.ListProxiesRequest{})
 		check(t, err)
 		ready := 0
@@ -227,7 +224,7 @@ routings:
 		}
 		return all.String()
 	}
-	until(t, "a worker with every secret", func() bool {
+	testwait.Until(t, "a worker with every secret", func() bool {
 		got := passwords()
 		for _, want := range []string{"-of-file", "-of-env", "-inline", "-userinfo", "-fetched"} {
 			if !strings.Contains(got, planted+want) {
@@ -242,7 +239,7 @@ routings:
 	l.Release()
 	// Another credential reaches the worker.
 	write("secrets/dc", "ada:"+planted+"-of-second-file\n")
-	until(t, "a worker with the new secret", func() bool { return strings.Contains(passwords(), planted+"-of-second-file") })
+	testwait.Until(t, "a worker with the new secret", func() bool { return strings.Contains(passwords(), planted+"-of-second-file") })
 
 	// What operators see.
 	listed, err := pools.ListProxies(ctx, &controlplanev1.ListProxiesRequest{})

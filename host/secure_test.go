@@ -4,7 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/json"
+	"crypto/x509"
 	"errors"
 	"io"
 	"maps"
@@ -13,6 +13,7 @@ import (
 	"net/http/httptrace"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -26,11 +27,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -56,10 +57,7 @@ func clientTLS(src svidtest.Source) *tls.Config {
 // as opens a connection with an identity.
 func (r *running) as(src svidtest.Source) *grpc.ClientConn {
 	r.t.Helper()
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(credentials.NewTLS(clientTLS(src))))
-	check(r.t, err)
-	r.t.Cleanup(func() { _ = conn.Close() })
-	return conn
+	return r.connect(credentials.NewTLS(clientTLS(src)))
 }
 
 // TestSecuredHost: a host with its identity in files lets in who has one, on every
@@ -87,31 +85,14 @@ func TestSecuredHost(t *testing.T) {
 	if _, err := web.GetStatus(ctx, &donav1.GetStatusRequest{Service: "web"}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a workload reads a status: %v", err)
 	}
-	bare, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = bare.Close() }()
-	if _, err := donav1.NewControlPlaneClient(bare).ListServices(ctx, &donav1.ListServicesRequest{}); status.Code(err) != codes.Unavailable {
+	if _, err := donav1.NewControlPlaneClient(r.dial()).ListServices(ctx, &donav1.ListServicesRequest{}); status.Code(err) != codes.Unavailable {
 		t.Errorf("plaintext: %v", err)
 	}
 
-	get := func(config *tls.Config, url string) int {
-		t.Helper()
-		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: 10 * time.Second}
-		resp, err := client.Get(url)
-		if err != nil {
-			return 0
-		}
-		defer func() { _ = resp.Body.Close() }()
-		_, _ = io.Copy(io.Discard, resp.Body)
-		return resp.StatusCode
-	}
+	get := func(config *tls.Config, url string) int { code, _ := httpGet(t, config, url); return code }
 	anonymous := tlsconfig.TLSClientConfig(ca.Bundle(), tlsconfig.AuthorizeAny())
 	old := clientTLS(ca.Source("/admin/ann"))
 	old.MaxVersion = tls.VersionTLS12
-	var where struct{ Ops string }
-	text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
-	check(t, err)
-	check(t, json.Unmarshal(text, &where))
 	for _, tc := range []struct {
 		name   string
 		config *tls.Config
@@ -126,12 +107,12 @@ func TestSecuredHost(t *testing.T) {
 		{"a stranger", clientTLS(svidtest.Source{SVID: svidtest.NewCA(t, domain).Issue("/admin/ann"), Bundle: ca.Bundle()}), "https://" + r.http + "/healthz", 0},
 		{"TLS 1.2", old, "https://" + r.http + "/healthz", 0},
 		{"plaintext", nil, "http://" + r.http + "/healthz", 400},
-		{"ops metrics", nil, "http://" + where.Ops + "/metrics", 200},
-		{"ops readiness", nil, "http://" + where.Ops + "/readyz", 200},
-		{"ops, nothing else", nil, "http://" + where.Ops + "/debug/pprof/", 404},
+		{"ops metrics", nil, "http://" + r.ops + "/metrics", 200},
+		{"ops readiness", nil, "http://" + r.ops + "/readyz", 200},
+		{"ops, nothing else", nil, "http://" + r.ops + "/debug/pprof/", 404},
 	} {
 		if tc.want == 200 && strings.HasSuffix(tc.url, "readyz") {
-			until(t, tc.name, func() bool { return get(tc.config, tc.url) == 200 })
+			testwait.Until(t, tc.name, func() bool { return get(tc.config, tc.url) == 200 })
 		} else if got := get(tc.config, tc.url); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
 		}
@@ -160,15 +141,16 @@ func TestSecuredHost(t *testing.T) {
 	}
 	first := serial()
 	check(t, os.WriteFile(filepath.Join(own, "cert.pem"), []byte("half"), 0o600))
-	until(t, "the failed reload is counted", func() bool {
-		return strings.Contains(metricsOf(t, where.Ops), `dona_identity_reloads_total{result="failed"} 1`)
+	testwait.Until(t, "the failed reload is counted", func() bool {
+		_, metrics := httpGet(t, nil, "http://"+r.ops+"/metrics")
+		return strings.Contains(metrics, `dona_identity_reloads_total{result="failed"} 1`)
 	})
 	if got := serial(); got != first {
 		t.Errorf("with files that do not hold it shows %s, had %s", got, first)
 	}
 	next := ca.Source("/host/h1")
 	next.Write(t, own)
-	until(t, "the new certificate", func() bool { return serial() == next.Certificates[0].SerialNumber.String() })
+	testwait.Until(t, "the new certificate", func() bool { return serial() == next.Certificates[0].SerialNumber.String() })
 	check(t, reg.Send(&donav1.EndpointHeartbeat{Sequence: 1}))
 	if ack, err := reg.CloseAndRecv(); err != nil || ack.Heartbeats == 0 {
 		t.Errorf("the stream from before ended with %v, %v", ack, err)
@@ -202,15 +184,16 @@ func TestMetricsOutliveNoCertificate(t *testing.T) {
 		check(t, err)
 		return resp.StatusCode, reused
 	}
-	until(t, "metrics", func() bool { // before it has expired: the machine may stand still
+	testwait.Until(t, "metrics", func() bool { // before it has expired: the machine may stand still
 		svid = ca.Source("/admin/ann", svidtest.Lasting(3*time.Second))
-		client = &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS(svid)}, Timeout: 10 * time.Second}
+		client = &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS(svid)}, Timeout: patience}
 		defer client.CloseIdleConnections()
 		code, _ := get()
 		if code != http.StatusOK {
 			return false
 		}
-		for asked := time.Now(); ; asked = time.Now() { // the connection stays in use
+		for ; ; time.Sleep(20 * time.Millisecond) { // the connection stays in use
+			asked := time.Now()
 			code, reused := get()
 			switch {
 			case code != http.StatusOK && !reused:
@@ -226,20 +209,10 @@ func TestMetricsOutliveNoCertificate(t *testing.T) {
 	})
 }
 
-func metricsOf(t *testing.T, address string) string {
-	t.Helper()
-	resp, err := http.Get("http://" + address + "/metrics")
-	check(t, err)
-	defer func() { _ = resp.Body.Close() }()
-	text, err := io.ReadAll(resp.Body)
-	check(t, err)
-	http.DefaultClient.CloseIdleConnections()
-	return string(text)
-}
-
 // TestBadIdentity: a host whose identity does not hold does not start, and makes
 // nothing.
 func TestBadIdentity(t *testing.T) {
+	t.Parallel()
 	ca := svidtest.NewCA(t, domain)
 	for name, tc := range map[string]struct {
 		write func(dir string)
@@ -270,16 +243,14 @@ func TestBadIdentity(t *testing.T) {
 func TestPlaintextInWords(t *testing.T) {
 	t.Parallel()
 	r := start(t, map[string]string{"dev": "false", "grpc-plaintext": "anyone-who-connects-is-an-operator"})
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
-	_, err = donav1.NewControlPlaneClient(conn).SetFlag(context.Background(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
+	_, err := donav1.NewControlPlaneClient(r.dial()).SetFlag(context.Background(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
 	check(t, err)
 }
 
 // TestIdentityFiles: a host's identity may lie in files of any names, which are
 // followed as those of a directory are; what does not hold is told by its key.
 func TestIdentityFiles(t *testing.T) {
+	t.Parallel()
 	ca := svidtest.NewCA(t, domain)
 	dir := filepath.Join(t.TempDir(), "own")
 	ca.Source("/host/h1").Write(t, dir)
@@ -305,7 +276,7 @@ func TestIdentityFiles(t *testing.T) {
 	for _, name := range []string{"cert.pem", "key.pem", "bundle.pem"} {
 		check(t, os.Rename(filepath.Join(next, name), filepath.Join(dir, "of-the-host-"+name)))
 	}
-	until(t, "the new certificate is shown", func() bool { return shown() != was })
+	testwait.Until(t, "the new certificate is shown", func() bool { return shown() != was })
 
 	check(t, os.WriteFile(flags["tls-cert"], []byte("no certificate"), 0o600))
 	c, err := config.Load("", nil, flags)
@@ -317,11 +288,9 @@ func TestIdentityFiles(t *testing.T) {
 
 // TestTLSDisabled: on loopback a host may be had without identities.
 func TestTLSDisabled(t *testing.T) {
+	t.Parallel()
 	r := start(t, map[string]string{"dev": "false", "tls-mode": "disabled"})
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
-	_, err = donav1.NewControlPlaneClient(conn).SetFlag(context.Background(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
+	_, err := donav1.NewControlPlaneClient(r.dial()).SetFlag(context.Background(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
 	check(t, err)
 }
 
@@ -337,30 +306,35 @@ func TestOwnIdentityRotates(t *testing.T) {
 	rotates(t, r, ttl)
 }
 
-// rotates demands three SVIDs of a host, none of which had ended when it was asked.
+// rotates waits for three SVIDs of a host. The host must renew each one before it expires,
+// unless this process was stalled, and must not renew them too often.
 func rotates(t *testing.T, r *running, ttl time.Duration) {
 	t.Helper()
-	begun := time.Now()
-	seen := map[string]bool{}
-	until(t, "three SVIDs", func() bool {
+	var seen []*x509.Certificate
+	var polled, stalled time.Time
+	testwait.Until(t, "three SVIDs", func() bool {
 		asked := time.Now()
+		if asked.Sub(polled) > ttl/8 {
+			stalled = asked
+		}
+		polled = asked
 		conn, err := dialUnverified(r)
 		if err != nil {
-			t.Logf("no look: %v", err)
+			t.Logf("handshake: %v", err)
 			return false
 		}
 		defer func() { _ = conn.Close() }()
 		leaf := conn.ConnectionState().PeerCertificates[0]
-		if !asked.Before(leaf.NotAfter) {
-			t.Fatalf("asked at %s, the host shows an SVID that ended at %s", asked.UTC(), leaf.NotAfter)
+		if !asked.Before(leaf.NotAfter) && stalled.Before(leaf.NotAfter.Add(-ttl/2)) {
+			t.Fatalf("at %s, the host presented an SVID that expired at %s", asked.UTC(), leaf.NotAfter)
 		}
-		seen[leaf.SerialNumber.String()] = true
+		if !slices.ContainsFunc(seen, leaf.Equal) {
+			seen = append(seen, leaf)
+		}
 		return len(seen) == 3
 	})
-	took := time.Since(begun)
-	t.Logf("three SVIDs of %s within %s", ttl, took)
-	if took < ttl/2 { // two renewals
-		t.Error("that is too often")
+	if apart := seen[2].NotAfter.Sub(seen[0].NotAfter); apart < ttl/2 {
+		t.Errorf("two renewals of an SVID that lasts %s extended it by only %s", ttl, apart)
 	}
 }
 
@@ -399,20 +373,12 @@ func TestSecuredWithAReplicaDown(t *testing.T) {
 // know lets nobody in, in plaintext or not, and says at its ops address why.
 func TestSecuredStandBy(t *testing.T) {
 	t.Parallel()
-	r := start(t, map[string]string{"dev": "false", "store": "redis://127.0.0.1:1", "http-ops-listen": "127.0.0.1:0"})
-	var where struct{ Ops string }
-	text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
-	check(t, err)
-	check(t, json.Unmarshal(text, &where))
+	r := start(t, map[string]string{"dev": "false", "store": "redis://" + unusedAddress(t), "http-ops-listen": "127.0.0.1:0"})
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503} {
-		resp, err := http.Get("http://" + where.Ops + path)
-		check(t, err)
-		_ = resp.Body.Close()
-		if resp.StatusCode != want {
-			t.Errorf("%s: %d, want %d", path, resp.StatusCode, want)
+		if code, body := httpGet(t, nil, "http://"+r.ops+path); code != want {
+			t.Errorf("%s: %d %s, want %d", path, code, body, want)
 		}
 	}
-	http.DefaultClient.CloseIdleConnections()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Second}
 	if resp, err := client.Get("http://" + r.http + "/healthz"); err == nil {
 		_ = resp.Body.Close()
@@ -475,10 +441,10 @@ func TestClientOutlivesItsCertificates(t *testing.T) {
 		}
 	}()
 	first := id.made.Load()
-	until(t, "three more certificates", func() bool { return id.made.Load() >= first+3 })
+	testwait.Until(t, "three more certificates", func() bool { return id.made.Load() >= first+3 })
 	_, err = admin.SetFlag(t.Context(), &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f", RolloutPercent: 100, RolloutVariant: "v1"}})
 	check(t, err)
-	until(t, "the flag", func() bool {
+	testwait.Until(t, "the flag", func() bool {
 		e, err := web.Flag(t.Context(), "f", dona.Request{Unit: "u"})
 		if err != nil {
 			t.Logf("no flag: %v", err)
@@ -494,6 +460,7 @@ func TestClientOutlivesItsCertificates(t *testing.T) {
 // TestRefusedStartsAreClean: a start that is refused after the identity was opened, or
 // the store, ends in its error.
 func TestRefusedStartsAreClean(t *testing.T) {
+	t.Parallel()
 	ca := svidtest.NewCA(t, domain)
 	own := filepath.Join(t.TempDir(), "own")
 	ca.Source("/host/h1").Write(t, own)

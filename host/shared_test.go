@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -27,7 +27,8 @@ func TestTwoHostsOnRedis(t *testing.T) {
 	}
 	t.Parallel()
 	server := redistest.Start(t, redistest.Safe...)
-	flags := map[string]string{"store": "redis://" + server.Addr, "redis-cluster": "pair", "heartbeat": "500ms", "restart-grace": "3s"}
+	// Leases must outlast the outage: a host ends its streams after a lease lifetime without its store.
+	flags := map[string]string{"store": "redis://" + server.Addr, "redis-cluster": "pair", "heartbeat": "1m", "restart-grace": "3s"}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var clients []donav1.ControlPlaneClient
@@ -35,13 +36,9 @@ func TestTwoHostsOnRedis(t *testing.T) {
 	var hosts []*running
 	for range 2 {
 		r := start(t, flags)
-		conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		check(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		until(t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
-		hosts = append(hosts, r)
-		clients = append(clients, donav1.NewControlPlaneClient(conn))
-		admins = append(admins, donav1.NewHostAdminClient(conn))
+		admin, client := r.clients()
+		r.waitReady()
+		hosts, clients, admins = append(hosts, r), append(clients, client), append(admins, admin)
 	}
 	reg, err := clients[0].RegisterEndpoint(ctx)
 	check(t, err)
@@ -70,7 +67,7 @@ func TestTwoHostsOnRedis(t *testing.T) {
 
 	server.Do("FLUSHALL")
 	for i, r := range hosts {
-		until(t, "/readyz says what is wrong", func() bool {
+		testwait.Until(t, "/readyz says what is wrong", func() bool {
 			code, body := r.get("/readyz")
 			return code == 503 && strings.Contains(body, "foreign: it is empty")
 		})
@@ -105,45 +102,31 @@ func TestTwoHostsOnRedis(t *testing.T) {
 	if _, err := admins[1].AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: " "}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("adopted without a reason: %v", err)
 	}
-	h, err := admins[1].AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "somebody flushed it"})
-	check(t, err)
+	h := adopt(t, admins[1], "somebody flushed it")
 	// A host that a busy machine held up keeps what it would remove, and says so.
 	alarms := slices.DeleteFunc(h.Alarms, func(a string) bool { return strings.Contains(a, "are frozen until") })
 	if h.StoreState != "ready" || len(alarms) != 1 || !strings.Contains(alarms[0], "dona store release") {
 		t.Fatalf("adopting: %v", h)
 	}
-	until(t, "/readyz of the other host", func() bool { code, _ := hosts[0].get("/readyz"); return code == 200 })
+	hosts[0].waitReady()
 	if _, err := admins[0].AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "again"}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "nothing to adopt") {
 		t.Errorf("a good store is adopted: %v", err)
 	}
 	// The endpoint learns that its lease is gone and comes back; nobody is shown less
 	// than it before the restart grace is over, and nothing older ever.
-	ended := make(chan error, 1)
-	go func() { ended <- reg.RecvMsg(&donav1.RegisterAck{}) }()
-	until(t, "the lease to be refused", func() bool {
-		_ = reg.Send(&donav1.EndpointHeartbeat{})
-		select {
-		case err := <-ended:
-			return status.Code(err) == codes.Aborted
-		default:
-			return false
+	go func() {
+		for reg.Send(&donav1.EndpointHeartbeat{}) == nil {
+			time.Sleep(300 * time.Millisecond) // below the heartbeat rate limit
 		}
-	})
+	}()
+	if err := reg.RecvMsg(&donav1.RegisterAck{}); status.Code(err) != codes.Aborted {
+		t.Fatalf("the stream of the lost lease ended with %v, want Aborted", err)
+	}
 	again, err := clients[1].RegisterEndpoint(ctx)
 	check(t, err)
 	check(t, again.Send(&donav1.EndpointHeartbeat{Service: "web", EndpointId: "a", Address: "127.0.0.1:80", Variant: "v1", Region: "eu"}))
 	_, err = again.Header()
 	check(t, err)
-	beats := make(chan struct{})
-	go func() {
-		defer close(beats)
-		for again.Send(&donav1.EndpointHeartbeat{}) == nil {
-			select {
-			case <-time.After(300 * time.Millisecond):
-			case <-ctx.Done():
-			}
-		}
-	}()
 	for f := range received { // the host ends the watch
 		t.Errorf("a watcher is sent %v before the release", f)
 	}
@@ -162,7 +145,7 @@ func TestTwoHostsOnRedis(t *testing.T) {
 		t.Errorf("the audit log tells of the adoption %q", adoptions)
 	}
 	for i, admin := range admins {
-		until(t, "the other host", func() bool {
+		testwait.Until(t, "the other host", func() bool {
 			h, err := admin.GetHost(ctx, &donav1.GetHostRequest{})
 			return err == nil && len(h.OtherHosts) == 1 && strings.Contains(h.OtherHosts[0], hosts[1-i].grpc)
 		})
@@ -177,12 +160,23 @@ func TestTwoHostsOnRedis(t *testing.T) {
 		}
 	}
 	cancel()
-	<-beats
 	check(t, hosts[0].stop())
 	h, err = admins[1].GetHost(context.Background(), &donav1.GetHostRequest{})
 	if err != nil || len(h.OtherHosts) > 0 {
 		t.Errorf("a host that stopped is still there: %v, %v", h, err)
 	}
+}
+
+// adopt retries while the store is unavailable: on a busy machine, Redis requests time out.
+func adopt(t *testing.T, admin donav1.HostAdminClient, reason string) (h *donav1.HostStatus) {
+	t.Helper()
+	testwait.Eventually(t, func() (err error) {
+		if h, err = admin.AdoptStore(t.Context(), &donav1.AdoptStoreRequest{Reason: reason}); status.Code(err) != codes.Unavailable {
+			check(t, err)
+		}
+		return err
+	})
+	return h
 }
 
 // entries are the lines of one kind in an audit chain, as the server has them.
@@ -209,22 +203,16 @@ func TestStartWithoutTheStore(t *testing.T) {
 	flags := map[string]string{"store": "redis://" + server.Addr, "redis-cluster": "alone", "data-dir": filepath.Join(t.TempDir(), "data")}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	dial := func(r *running) (donav1.HostAdminClient, donav1.ControlPlaneClient) {
-		conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		check(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		return donav1.NewHostAdminClient(conn), donav1.NewControlPlaneClient(conn)
-	}
 	first := start(t, flags)
-	until(t, "/readyz at first", func() bool { code, _ := first.get("/readyz"); return code == 200 })
-	_, client := dial(first)
+	first.waitReady()
+	_, client := first.clients()
 	_, err := client.SetFlag(ctx, &donav1.SetFlagRequest{Rule: &donav1.FlagRule{Service: "web", Flag: "f"}})
 	check(t, err)
 	check(t, first.stop())
 
 	server.Kill()
 	r := start(t, flags)
-	admin, client := dial(r)
+	admin, client := r.clients()
 	h, err := admin.GetHost(ctx, &donav1.GetHostRequest{})
 	if err != nil || !strings.Contains(h.StoreState, "not available") {
 		t.Errorf("without the server the host says of itself %v, %v", h, err)
@@ -242,7 +230,7 @@ func TestStartWithoutTheStore(t *testing.T) {
 		t.Errorf("a server that is away is adopted: %v", err)
 	}
 	server.Restart()
-	until(t, "/readyz", func() bool { code, _ := r.get("/readyz"); return code == 200 })
+	r.waitReady()
 	list, err := client.ListServices(ctx, &donav1.ListServicesRequest{}, grpc.WaitForReady(true))
 	if err != nil || len(list.Services) != 1 {
 		t.Errorf("with the server back the services are %v, %v", list, err)
@@ -251,15 +239,14 @@ func TestStartWithoutTheStore(t *testing.T) {
 
 	server.Do("FLUSHALL")
 	r = start(t, flags)
-	admin, _ = dial(r)
+	admin, _ = r.clients()
 	h, err = admin.GetHost(ctx, &donav1.GetHostRequest{})
 	if err != nil || !strings.HasPrefix(h.StoreState, "foreign: it is empty") {
 		t.Errorf("before adoption the host says of itself %v, %v", h, err)
 	}
-	h, err = admin.AdoptStore(ctx, &donav1.AdoptStoreRequest{Reason: "nothing to bring back"})
-	if err != nil || h.StoreState != "ready" {
-		t.Errorf("adopting: %v, %v", h, err)
+	if h := adopt(t, admin, "nothing to bring back"); h.StoreState != "ready" {
+		t.Errorf("adopting: %v", h)
 	}
-	until(t, "/readyz after the adoption", func() bool { code, _ := r.get("/readyz"); return code == 200 })
-	until(t, "the audit entry", func() bool { return len(entries(t, server, "alone", audit.HostChain, "store.adopt")) == 1 })
+	r.waitReady()
+	testwait.Until(t, "the audit entry", func() bool { return len(entries(t, server, "alone", audit.HostChain, "store.adopt")) == 1 })
 }

@@ -4,16 +4,15 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
@@ -29,7 +28,7 @@ func confirmed(t *testing.T, master *redistest.Server) {
 	s, err := redis.Open(t.Context(), redis.Options{Target: target, Replicas: 1, Dir: filepath.Join(t.TempDir(), "seen")})
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
-	until(t, "all hard writes to be confirmed", func() bool {
+	testwait.Until(t, "all hard writes to be confirmed", func() bool {
 		return s.View(t.Context(), func(store.ReadTx) error { return nil }) == nil
 	})
 }
@@ -84,19 +83,9 @@ func TestStoreFailsDuringTheStart(t *testing.T) {
 			})
 			r := start(t, map[string]string{"dev": "false", "trust-domain": domain, "store": "redis://" + proxy.Addr,
 				"redis-cluster": "at-" + strings.ReplaceAll(name, " ", "-"), "data-dir": filepath.Join(t.TempDir(), "data"), "http-ops-listen": "127.0.0.1:0"})
-			until(t, "ready", func() bool {
-				var where struct{ Ops string }
-				text, err := os.ReadFile(filepath.Join(r.dir, "host.json"))
-				if err != nil || json.Unmarshal(text, &where) != nil {
-					return false
-				}
-				client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-				resp, err := client.Get("http://" + where.Ops + "/readyz")
-				if err != nil {
-					return false
-				}
-				_ = resp.Body.Close()
-				return resp.StatusCode == http.StatusOK
+			testwait.Until(t, "ready", func() bool {
+				code, _ := httpGet(t, nil, "http://"+r.ops+"/readyz")
+				return code == http.StatusOK
 			})
 			if first.Load() == 0 {
 				t.Errorf("the host asked for no %s", key)

@@ -9,12 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -27,9 +26,7 @@ func TestStrategies(t *testing.T) {
 	r := start(t, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := r.dial()
 	client, err := dona.Dial(ctx, r.grpc, dona.WithoutCache())
 	check(t, err)
 	defer func() { _ = client.Close() }()
@@ -40,7 +37,7 @@ func TestStrategies(t *testing.T) {
 	}
 	s := &shop{t: t, ctx: ctx, api: donav1.NewControlPlaneClient(conn), svc: client.Service("web")}
 	check(t, s.svc.Ready(ctx))
-	until(t, "three endpoints", func() bool { return s.svc.Status().Endpoints == 3 })
+	testwait.Until(t, "three endpoints", func() bool { return s.svc.Status().Endpoints == 3 })
 
 	t.Run("round-robin", func(t *testing.T) {
 		s.use(t, "round-robin", nil)
@@ -129,7 +126,7 @@ func TestStrategies(t *testing.T) {
 			}
 		}
 		check(t, own["b"].Close(ctx))
-		until(t, "the next tier", func() bool {
+		testwait.Until(t, "the next tier", func() bool {
 			p, err := s.svc.Pick(ctx, dona.Request{})
 			check(t, err)
 			p.Cancel()
@@ -182,14 +179,14 @@ func policy(t *testing.T, strategy string, config map[string]any) *donav1.SetSer
 // never run is started by the first question, which may be refused until then.
 func (s *shop) use(t *testing.T, strategy string, config map[string]any) {
 	t.Helper()
-	until(t, "the policy to be taken", func() bool {
+	testwait.Until(t, "the policy to be taken", func() bool {
 		_, err := s.api.SetServicePolicy(s.ctx, policy(t, strategy, config))
 		if err != nil && status.Code(err) != codes.Unavailable {
 			t.Fatal(err)
 		}
 		return err == nil
 	})
-	until(t, "the plan of "+strategy, func() bool {
+	testwait.Until(t, "the plan of "+strategy, func() bool {
 		trace, err := s.svc.Explain(dona.Request{})
 		check(t, err)
 		pick := trace.Stages[len(trace.Stages)-1]

@@ -13,8 +13,6 @@ import (
 	"testing"
 
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
@@ -37,12 +35,10 @@ func spans(r *otlptest.Receiver) map[string]*tracev1.Span {
 func TestTelemetry(t *testing.T) {
 	const parent = "4bf92f3577b34da6a3ce929d0e0e4736"
 	use := func(t *testing.T, r *running) {
-		conn, err := grpc.NewClient(r.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		check(t, err)
-		defer func() { _ = conn.Close() }()
+		conn := r.dial()
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 		check(t, err)
 		client := donav1.NewControlPlaneClient(conn)
 		ctx = metadata.AppendToOutgoingContext(ctx, "traceparent", "00-"+parent+"-00f067aa0ba902b7-01")
