@@ -1,25 +1,19 @@
-// Package plugins is the host's side of the plugin boundary: it runs plugins as
-// processes, keeps them running, and carries calls to them, so that no plugin
-// can hurt the host by crashing, hanging, flooding or lying.
+// Package plugins runs plugins as supervised processes and carries calls to them. It isolates
+// the host and proxy-checker, which use it, from plugins that crash, hang, flood their output
+// or return invalid responses. The layers, from the caller down:
 //
-// The way of a call, from the outside in:
+//	strategy, analysis, probe  facades that validate requests and responses
+//	Host.Call                  readiness, deadline, concurrency limit, metrics
+//	supervisor                 one per plugin: start, restart, quarantine
+//	generation                 one process that passed its startup checks
+//	runner.Process             pipes, process group, handshake
+//	watchdog                   kills the plugins if the host is killed
 //
-//	strategy.Facade, analysis.Facade,
-//	probe.Facade                       check the request's plugin and every answer
-//	Host.Call                          is it ready? deadline, concurrency, metrics
-//	supervisor                         one per plugin: start, restart, quarantine
-//	generation                         one process that was proven to work
-//	runner.Process                     pipes, process group, handshake
-//	watchdog                           ends everything when the host is killed
+// A generation receives calls only after the handshake, Describe, Configure and its first
+// health report. While a plugin is unavailable, calls fail immediately with [ErrAway];
+// [Host.Watch] signals changes. A [Catalog], such as package external, finds plugins that are
+// not built in. It is consulted before every start and while the host runs.
 //
-// A start is a transaction: spawn, handshake, Describe, Configure, first health,
-// and only then does the new generation take calls. Nothing half-started is
-// ever used. While a plugin is away, calls fail at once with [ErrAway] and the
-// caller does without; [Host.Watch] says when to look again.
-//
-// Plugins that are not built in are found by a [Catalog], which is asked before
-// every start and while the host runs: package external is one over a directory.
-//
-// The host program runs [Dispatch] as the first statement of main: built-in
-// plugins and the watchdog are the same program under another first argument.
+// The program must call [Dispatch] first in main, because built-in plugins and the watchdog
+// run as the same executable with another first argument.
 package plugins

@@ -1,7 +1,5 @@
-// Command dona is the operator's command line of a Dodona host: it shows and
-// changes what the host keeps (status, rollout, flag, policy, plugin), answers
-// questions offline (bucket, explain) and runs the demonstration (demo). All of
-// it lives below internal; this file only hands over the process.
+// Command dona is Dodona's command line for operators; see docs/cli.md. Package internal/cli
+// implements it.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command proxy-checker checks upstream proxies, and endpoints of services, for a control
-// plane, from where it stands. See docs/checker.md.
+// Command proxy-checker runs health checks of upstream proxies and service endpoints for a
+// control plane, from its own network location. See docs/checker.md.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command proxy-gateway is the data plane of egress: a forward proxy that leads its
-// clients' requests through the upstream proxies that a control plane assigns to it. See
+// Command proxy-gateway is the egress data plane: a forward proxy that sends its clients'
+// requests through the upstream proxies that a control plane assigns to it. See
 // docs/gateway.md.
 package main
 

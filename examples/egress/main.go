@@ -1,15 +1,11 @@
-// Command egress shows the egress plane with real processes on one machine: a host, a
-// checker, two gateways and ten upstream proxies of three protocols, with curl, git,
-// Node.js and Go's client sending requests all the time. A proxy, a gateway and the host
-// are killed, and a proxy is extracted from under load.
+// Command egress demonstrates the egress plane with real processes on one machine: a host, a
+// checker, two gateways and ten upstream proxies of three protocols. While curl, git, Node.js
+// and a Go client send requests, it kills a proxy, a gateway and the host, and extracts a
+// proxy. Clients that are not installed are skipped and reported. The program runs copies of
+// itself as the proxies (proxy.go) and serves their targets (targets.go).
 //
-// Every sentence of the summary is checked against what was observed: it ends with 0
-// when all of it happened, 1 and the reasons when something did not, 2 for a usage error
-// and 130 when it was interrupted. It leaves no process and no file behind. Clients that
-// are not installed are left out, and the summary says so.
-//
-// The program starts itself as the upstream proxies (proxy.go); what they lead to is in
-// this process (targets.go).
+// It exits with 0 if every statement in its summary was observed, 1 if not, 2 for a usage
+// error and 130 if interrupted. It leaves no process or file behind.
 package main
 
 import (

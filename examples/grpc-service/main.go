@@ -1,13 +1,12 @@
-// Command grpc-service is an example: a gRPC service in two variants and a client
-// that follows the control plane's decisions with a stock connection.
+// Command grpc-service is an example of a gRPC service with two variants, and of a client that
+// routes calls with the SDK on a standard gRPC connection.
 //
 //	go run ./examples/grpc-service -variant v1
 //	go run ./examples/grpc-service -variant v2
 //	go run ./examples/grpc-service -call 1000
 //
-// The first two serve until they are interrupted. The third makes calls for many
-// users and prints which variant answered how many; a rollout, a flag or a policy
-// changes what it prints.
+// The first two commands serve until interrupted. The third calls the service as many users
+// and prints the responses per variant. A rollout, a flag or a policy changes those counts.
 package main
 
 import (

@@ -1,10 +1,8 @@
-// Ingress is an example of an HTTP server at the edge: it brings requests from
-// outside to services by the ingress rules that an operator set with
+// Command ingress is an example of an edge HTTP server. It calls services under its own
+// service name, keeps each user on one variant with a cookie, and routes by ingress rules such
+// as:
 //
 //	dona ingress set checkout shop.example.com/api
-//
-// It calls as a service of its own, so that what it asks for can be told apart,
-// and a user stays with a variant by a cookie.
 package main
 
 import (

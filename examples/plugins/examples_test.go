@@ -1,5 +1,5 @@
-// Package plugins_test has the examples of plugins judged by the conformance suite, in
-// the configurations that their authors mean them for.
+// Package plugins_test runs the conformance suite on the example plugins, in their intended
+// configurations.
 package plugins_test
 
 import (

@@ -1,12 +1,10 @@
-// Package audit keeps the hash-chained log of what happened and why.
+// Package audit maintains the hash-chained audit log. The host's packages that change state
+// call [Log.Append] inside their store transaction, so an action and its entry commit
+// together.
 //
-// One chain per service, and two for what belongs to none: [HostChain] and
-// [PoolChain]. An entry is one line of JSON and its hash is the SHA-256 of
-// exactly that line's bytes, so any language, or sha256sum, can check a chain
-// without encoding anything again. [Log.Append] writes an entry inside the
-// caller's store transaction: the action and its entry are one commit, neither
-// exists without the other. Callers are the host's packages that change state;
-// formats and kinds are in docs/formats.md.
+// Each service has a chain; other entries go to [HostChain] or [PoolChain]. An entry is one
+// line of JSON, and its hash is the SHA-256 of exactly those bytes, so a verifier never has to
+// re-encode it. See docs/formats.md for the format and the kinds of entry.
 package audit
 
 import (

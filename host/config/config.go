@@ -1,12 +1,10 @@
-// Package config reads, defaults and checks the host's configuration, and says
-// what is wrong with it: all errors at once, each with file, line, column, key,
-// reason and what is allowed. Nothing is started from a configuration that does
-// not hold.
+// Package config loads and validates the host's configuration. It reports all errors together,
+// each with its position, key and allowed values. dona-host calls it before starting anything,
+// and package host passes the result to its components.
 //
-// Every setting has a key in the file, a flag and an environment variable
-// (DONA_ and the key in upper case, dots as underscores). A flag wins over the
-// environment, the environment over the file, the file over the default.
-// [Settings] is the one table of them; docs/configuration.md is its page.
+// [Settings] lists every setting; see docs/configuration.md. A flag overrides the environment
+// variable (DONA_ and the key in upper case, with underscores for dots), which overrides the
+// file.
 package config
 
 import (

@@ -1,7 +1,6 @@
-// Package fsck checks what a store holds: that the records of every service and of the
-// egress plane parse and agree with one another, and that every audit chain holds from its first entry
-// to its head. It changes nothing, and runs on any store: host/api runs it on the one
-// that a host has open, cmd/dona on the file of a host that does not run.
+// Package fsck checks a store without changing it: the records of both planes must parse and
+// be consistent, and every audit chain must verify from its first entry to its head. "dona
+// store check" runs it, through a host's API or on the file of a stopped host.
 package fsck
 
 import (

@@ -1,12 +1,8 @@
-// Package identity says who is who in a trust domain: it names identities, holds the
-// certificate authority, and issues X.509-SVIDs for tokens and for SVIDs that run out.
+// Package identity is the SPIFFE CA of a trust domain. It issues X.509-SVIDs in exchange for
+// tokens, and renews them. host/api serves it, admission identifies callers by [ID], and
+// hostidentity runs [Issuer.Run] to pick up the changes of other hosts.
 //
-// The pure parts are names ([ID]), the check of what a workload asks for
-// ([ParseCSR]) and the certificate that it gets ([CA.Sign]). [Issuer] joins them with
-// the store: tokens, the state of the authorities and the audit entry of every SVID
-// are transactions, so that hosts of one store agree on them. Private keys of
-// authorities are in files of the host's data directory and nowhere else.
-//
-// host/api serves it; host wires it and runs [Issuer.Run], which follows what other
-// hosts do.
+// [ParseCSR] and [CA.Sign] do not use the store. The [Issuer] records tokens, CA state and an
+// audit entry for each SVID in transactions, so hosts that share a store agree on them. CA
+// private keys are stored only in files in the host's data directory.
 package identity

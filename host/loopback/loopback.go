@@ -1,10 +1,7 @@
-// Package loopback finds ports of this machine that stay free for who is to listen
-// there: a program that is started a moment later, is killed, and comes back to the
-// same address. The tests and dona demo use it.
-//
-// To listen on port 0, close, and hand the number on is not enough: the kernel gives
-// the same port to the next client that connects, and two processes that look at once
-// find the same one.
+// Package loopback reserves loopback ports for programs that start later or restart at the
+// same address. Tests, benchmarks and demos call it. Listening on port 0 and closing the
+// socket is not enough: the kernel can give that port to an outgoing connection or to another
+// process.
 package loopback
 
 import (

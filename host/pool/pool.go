@@ -1,16 +1,12 @@
-// Package pool keeps the state of the egress plane: proxies and who owns them, workers
-// and what they were sent, drains, extractions and the published configuration. Every
-// rule of who may own what lies in host/pool/ownership; this package reads and writes
-// its records in transactions.
+// Package pool stores the state of the egress plane: proxies and their owners, workers and
+// their snapshots, drains, extractions and the published configuration. It applies the rules
+// of host/pool/ownership in transactions, and is safe for concurrent use.
 //
-// host/api calls [Pool] for workers and operators, and [Pool.Watch] pushes a worker's
-// snapshots. [Pool.Run] is the loop that shares proxies out, ends what is over and has
-// plans compiled; it may run on every host of a store, and re-reads what is before it
-// changes anything. Checks make proxies available through [Pool.Find], and nothing
-// else does.
-//
-// Safe for concurrent use. Secrets are held by [Secrets] alone: no record, error or
-// log of this package has one.
+// host/api calls [Pool] for workers and operators; [Pool.Watch] streams a worker's snapshots.
+// Package host runs [Pool.Run], which assigns proxies, handles expiry and has plans compiled.
+// It rereads the store before each change, so every host may run it. Only health checks make a
+// proxy available, through [Pool.Find]. Credentials come from [Secrets] and never appear in a
+// record, error or log.
 package pool
 
 import (

@@ -1,7 +1,6 @@
-// Package refusal is the one error type with which the host's packages say no
-// to a request: what kind of no, which field, what is allowed and what to do.
-// Package rpcstatus converts it to a gRPC status; only the API layer uses gRPC
-// codes. An error that is not a refusal is a fault of the host.
+// Package refusal defines the error with which the host's packages reject a request: its kind,
+// the field, the allowed values and the fix. Package rpcstatus converts it to a gRPC status,
+// so that only the API layer uses gRPC codes. Any other error is a fault of the host.
 package refusal
 
 import (

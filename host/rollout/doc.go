@@ -1,18 +1,13 @@
-// Package rollout moves a service's traffic to a canary step by step, and back
-// at once when the canary is worse.
+// Package rollout shifts a service's traffic to a canary in steps, and rolls back immediately
+// if the canary is worse. host/api, host/delivery and host/internal/apply call the
+// [Controller], and package host runs it.
 //
-// [Step] decides: a pure function of the rollout, the evidence and the time.
-// The [Controller] is the thin edge around it: once a second it reads each live
-// rollout, its evidence and its endpoints, and writes what Step decided in one
-// store transaction together with the weights, the quarantine and the audit
-// entry. Any host may tick; every tick re-reads what is, so two tickers take no
-// step twice, and a restart goes on where the record says.
+// [Step] is a pure function of the rollout, the evidence and the time. Every second, the
+// Controller commits its decision for each live rollout in one transaction with the weights,
+// the quarantine and the audit entry. Each tick rereads the store, so any host may run it, no
+// step is taken twice, and a restart resumes from the record.
 //
-// Evidence comes from two sides: what clients report ([Controller.Report] adds
-// it up inside the caller's transaction) and what analysis plugins measure
-// through an [Analyzer]. Evidence that is missing, late or makes no sense is
-// MISSING: it holds a rollout and never moves it, in either direction.
-//
-// Callers are host/api (Start, Control, Status, Stats), host/session (Report)
-// and the host's wiring (New, Run).
+// Evidence comes from client reports, which host/service passes to [Controller.Report] inside
+// its transaction, and from analysis plugins through an [Analyzer]. Absent, late or invalid
+// evidence is MISSING: it holds the rollout, and counts as neither a pass nor a breach.
 package rollout

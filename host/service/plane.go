@@ -1,22 +1,17 @@
-// Package service keeps the state of the service plane: endpoints, flags,
-// weights, quarantine, residency and strategy, and builds from it the snapshot
-// that clients decide by.
+// Package service stores the state of the service plane (endpoints, flags, weights,
+// quarantine, residency and strategy) and builds the snapshots that clients route by.
+// host/api, host/session, host/rollout and host/delivery call [Plane] inside their
+// transactions.
 //
-// [Plane] holds functions on store transactions; host/session, host/rollout and
-// host/api call them inside their own. [Plane.Build] reads one service at one
-// revision and makes its snapshot, the same one on every host; [Delta] says how two
-// of them differ. [Reports] takes what clients report. [Planner] has
-// plans compiled by strategy plugins, aside: no snapshot ever waits for one.
+// [Plane.Build] returns the same snapshot for a revision on every host, and [Delta] compares
+// two snapshots. [Reports] records client reports. [Planner] compiles plans in the background,
+// so a snapshot never waits for a plugin.
 //
-// What it promises:
-//
-//   - The version of a snapshot is the revision of the last write of the
-//     service's head record. Every change that shapes the snapshot writes the
-//     head in the same transaction; a transaction that changes nothing writes
-//     none, so nothing is pushed.
+//   - A snapshot's version is the revision of the service's head record. Every transaction
+//     that affects the snapshot writes the head. One that changes nothing does not, so nothing
+//     is pushed.
 //   - A control action and its audit entry are one transaction.
-//   - Limits (endpoints, flags, encoded bytes) are refused when something is
-//     written, naming service and size, and never found out when it is sent.
+//   - Limits on endpoints, flags and encoded size are enforced on write, never on send.
 package service
 
 import (

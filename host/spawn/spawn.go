@@ -1,8 +1,6 @@
-// Package spawn starts the processes that a demonstration consists of, kills them as
-// kill -9 does, and brings home what is left. They do not outlive who started them, as
-// far as the platform allows: on Linux the kernel sees to it, elsewhere a child has to
-// mind the end of its stdin. dona demo and examples/egress use it; the host has its
-// plugins started by other rules.
+// Package spawn starts, kills and reaps child processes for the demos, "dona pool serve", the
+// system tests and the benchmarks. On Linux, the kernel kills a child when its parent exits;
+// elsewhere the child must watch for EOF on stdin. Plugins use plugins/runner instead.
 package spawn
 
 import (

@@ -1,17 +1,13 @@
-// Package store is the one place where Dodona keeps state: a small transaction
-// contract, and the combining engine that both backends share.
+// Package store defines the transactional [Store] through which the host's packages keep all
+// their state, and the engine that batches transactions for both backends.
 //
-// All state of the host goes through a [Store]. A control action and its audit
-// entry are one [Store.Update], so neither exists without the other. The rules
-// live once, in Go, in the packages that call Update; a backend knows only how
-// to read at a revision and how to commit. Backends are host/store/embedded
-// (bbolt, nothing to install) and, shared by several hosts, Redis; both pass
-// host/store/storetest.
+// Application rules live in the callers of [Store.Update], which commit an action and its
+// audit entry together. A backend only reads at a revision and commits. The backends are
+// host/store/embedded and host/store/redis; both pass host/store/storetest.
 //
-// What a caller can rely on: transactions are serialisable; a record's version
-// is the store-wide revision of its last write and is never issued twice, not
-// across a crash, a fail-over or a restore; [ReadTx.Now] never falls; nothing
-// expires by itself.
+// Transactions are serializable. A record's version is the store-wide revision of its last
+// write, and is never reused, even after a crash, failover or restore. [ReadTx.Now] never
+// decreases. Records never expire by themselves.
 package store
 
 import (

@@ -1,5 +1,6 @@
-// Package telemetry exports a server's calls and Prometheus metrics through
-// OpenTelemetry, as the standard OTEL_* variables specify. Nothing is exported by default.
+// Package telemetry exports a server's calls and Prometheus metrics through OpenTelemetry, as
+// the standard OTEL_* variables specify. Nothing is exported by default. The host, the gateway
+// and the checker call it.
 //
 // Telemetry never stops or blocks a server: invalid settings are logged and ignored,
 // queues are bounded, and data that cannot be sent is dropped.

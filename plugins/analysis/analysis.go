@@ -1,11 +1,7 @@
-// Package analysis is the checked way to analysis plugins: it has them measure
-// one signal of a canary and turns the answer into a measurement that a rollout
-// can be decided on.
-//
-// The rollout controller calls it once per query and tick. What it promises:
-// nothing that was not measured ever passes. An error, a late, empty or refused
-// answer, NaN and -Inf all are "missing"; only a plugin's own PASS, or a value
-// within the bounds of the query, is a pass.
+// Package analysis calls analysis plugins and validates their responses. The rollout
+// controller calls it once per query and tick. Only a plugin's own PASS or a value within the
+// query's thresholds passes. An error, a late, empty or invalid response, NaN and -Inf are all
+// MISSING.
 package analysis
 
 import (

@@ -1,100 +1,92 @@
-// Package badplugins is a library of real plugin programs that are wrong on
-// purpose, and the tools to hand them to a host.
-//
-// Tests of packages that run plugins use it: [Build] compiles all of them into
-// one program, once; [Program.File] makes the file of one; [Catalog] gives files
-// to a host. It promises that a behaviour stays what its name says, and that a
-// plugin does no harm outside of its own process, its directories and the host
-// that started it.
+// Package badplugins provides deliberately faulty plugins for the tests of packages that run
+// plugins. [Build] compiles them into one program, [Program.File] selects one, and a [Catalog]
+// supplies them to a host. Each keeps its documented behaviour, and affects only its own
+// process, its directories and its host.
 //
 // # Behaviours
 //
-// How a whole plugin starts, describes itself and ends. "sdk" and "raw" are
-// right, and do what calls tell them to (see below).
+// A behaviour determines how a plugin starts, describes itself and exits. "sdk" and "raw" work
+// correctly and perform the action that each call requests.
 //
-//	name             what it does
-//	sdk              serves deeds with the SDK
-//	raw              serves deeds with go-plugin alone: no limits, no recovery, no lifeline
-//	exit             exits with 0 at once
-//	crash            exits with 3 and says which attempt it was (file named by COUNT)
-//	crash-later      starts well, and exits with 4 after 200 ms
-//	words            prints, explains itself on stderr, exits with 3
-//	silent           prints nothing, for ever
+//	sdk              serves with the SDK
+//	raw              serves with go-plugin alone: no limits, panic recovery or lifeline
+//	exit             exits with 0 immediately
+//	crash            logs its attempt number (kept in the file $COUNT) and exits with 3
+//	crash-later      starts normally and exits with 4 after 200 ms
+//	words            prints to stdout and stderr and exits with 3
+//	silent           hangs without output
 //	banner           prints a banner before its handshake, then works
-//	garbage          prints lines that look a little like handshakes
+//	garbage          prints malformed handshakes
 //	lines-before     writes 70 KB and 1 MB lines to stdout before its handshake, then works
-//	core-version     handshake of another version of go-plugin
-//	old-protocol     handshake of plugin protocol 0
-//	new-protocol     handshake of plugin protocol 9
-//	net-rpc          handshake for net/rpc
-//	elsewhere        handshake with a TCP address
-//	not-listening    handshake, and nobody listens
-//	not-accepting    handshake, listens, answers nothing
-//	bombs            log lines on stderr that end a careless reader, then works
-//	unimplemented    speaks gRPC and serves none of our services
-//	describe-silent  never answers Describe
-//	describe-large   describes itself in 64 MiB
-//	many-abilities   a million capabilities
-//	deep-schema      a schema of 9,000 levels
-//	wrong-name       calls itself somebody else
-//	wrong-kind       says it is a probe
-//	wrong-version    has a version that is none
-//	health-silent    never says how it is
-//	health-flood     changes its health without end
-//	configure-hangs  never answers Configure
-//	many-violations  refuses configurations for a million reasons
-//	stubborn         ignores SIGTERM, the lifeline, Drain and the end of serving
-//	drain-hangs      uses the SDK and has a Drain that never returns
+//	core-version     announces another version of go-plugin
+//	old-protocol     announces plugin protocol 0
+//	new-protocol     announces plugin protocol 9
+//	net-rpc          announces net/rpc
+//	elsewhere        announces a TCP address
+//	not-listening    announces a socket but does not listen
+//	not-accepting    listens but accepts no connection
+//	bombs            writes malformed and forged log lines to stderr, then works
+//	unimplemented    serves gRPC without the plugin services
+//	describe-silent  never responds to Describe
+//	describe-large   returns a 64 MiB description
+//	many-abilities   lists a million capabilities
+//	deep-schema      returns a schema nested 9,000 levels deep
+//	wrong-name       reports another name
+//	wrong-kind       reports that it is a probe
+//	wrong-version    reports an invalid version
+//	health-silent    never reports its health
+//	health-flood     reports health changes continuously
+//	configure-hangs  never responds to Configure
+//	many-violations  rejects configurations with a million violations
+//	stubborn         ignores SIGTERM, the lifeline, Drain and server shutdown
+//	drain-hangs      uses the SDK with a Drain that never returns
 //
-// What authors get wrong who use the SDK or know the protocol: each breaks one
-// promise, and does whatever it is asked otherwise.
+// These each make one mistake that the conformance suite must detect:
 //
-//	fickle           describes itself differently each time
-//	configure-once   refuses an instance that it knows
-//	deaf             waits half a minute, whatever its context says
-//	crowded          panics when more than 4 calls are in it
-//	trusting         panics when a request lacks what it usually has
-//	fragile          the same in a goroutine of its own, which ends the process
-//	parent           leaves a child behind
-//	chatty           explains itself on stderr
-//	leaky            keeps memory of each call, and a file and a goroutine of some
-//	passes           an analysis that passes whatever it is asked
-//	dice             a strategy that draws its weights
-//	optimist         a probe that takes silence for health
+//	fickle           returns a different description each time
+//	configure-once   rejects a second Configure for the same instance
+//	deaf             sleeps for 30 s and ignores its context
+//	crowded          panics with more than 4 concurrent calls
+//	trusting         panics when a request lacks an optional field
+//	fragile          panics like trusting, but in another goroutine, and so crashes
+//	parent           leaves a child process behind
+//	chatty           writes unstructured text to stderr
+//	leaky            leaks memory on every call, and a file and a goroutine on some
+//	passes           is an analysis that always passes
+//	dice             is a strategy that returns random weights
+//	optimist         is a probe that reports a timeout as success
 //
-// # Deeds
+// # Actions
 //
-// What one call does: an analysis reads it in the query's text, with one
-// argument behind it.
+// An analysis reads the action for a call, and its argument, from the query string.
 //
-//	(none)           answers PASS, its process id as detail
-//	slow D           answers after D
-//	late [D]         answers 10 ms, or D, before its deadline
-//	cancel           ends the call as canceled 5 ms before its deadline
+//	(none)           returns PASS, with its process ID as the detail
+//	slow D           responds after D
+//	late [D]         responds D (default 10 ms) before its deadline
+//	cancel           returns Canceled 5 ms before its deadline
 //	panic            panics in the call
 //	panic-goroutine  panics in another goroutine
 //	exit             exits with 7
-//	hang             never answers and looks at no deadline
+//	hang             never responds and ignores the deadline
 //	stop             stops itself with SIGSTOP
-//	fork             has a child that holds stdout and stderr, and answers with its process id
-//	fork-setsid      the same, in a session of its own
-//	fork-exit        both, and exits with 8
-//	bombs            log lines as above
-//	stderr N         N MiB, a line of 1 MiB and binary on stderr
-//	stdout N         N MiB through os.Stdout
-//	lines            70 KB and 1 MB lines on descriptor 1
+//	fork             starts a child that holds stdout and stderr, and returns its process ID
+//	fork-setsid      is fork with the child in a new session
+//	fork-exit        starts both children and exits with 8
+//	bombs            writes malformed and forged log lines
+//	stderr N         writes N MiB, a 1 MiB line and binary data to stderr
+//	stdout N         writes N MiB to os.Stdout
+//	lines            writes 70 KB and 1 MB lines to descriptor 1
 //	hog              allocates more than its address space limit
-//	spin             burns all processors
-//	files            opens files until it gets no more, answers with how many
+//	spin             keeps all processors busy
+//	files            opens files up to its limit and returns the count
 //	leave            leaves directories, pipes and links behind
-//	env              answers with its environment
-//	large N          answers with N MiB
-//	nested N         answers with N groups in one another
-//	error N          fails with N KiB of text
-//	answer REASON    answers what must be refused for REASON, or must be missing
-//	broker N         asks the host's broker for service N
-//	broker-flood N   offers the host's broker N services
+//	env              returns its environment
+//	large N          returns N MiB
+//	nested N         returns N nested protobuf groups
+//	error N          fails with an N KiB message
+//	answer REASON    returns a response from [Measurements] or [Missing]
+//	broker N         dials service N on the host's broker
+//	broker-flood N   offers N services to the host's broker
 //
-// A strategy reads the reason for which its plan must be refused in the scope:
-// service/REASON.
+// For the scope service/REASON, a strategy returns one of the invalid [Plans].
 package badplugins

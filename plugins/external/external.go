@@ -1,24 +1,17 @@
-// Package external finds plugins that are files in a directory:
+// Package external installs, pins and finds plugins in a directory. The host and proxy-checker
+// use it as the catalog for package plugins, and "dona plugin" manages the directory with it.
 //
 //	DIR/<name>/<version>/<os>_<arch>/<name>
 //	DIR/plugins.lock
 //
-// It is the catalog that a program gives to package plugins, and what "dona plugin
-// install", "lock" and "verify" work with. The lock says which version of a plugin
-// runs, of which kind it is, and the digest that its file has to have (package lock).
-// What it does not name does not run, unless Options.Unpinned lets it: then the
-// newest version for this platform does. Everything that does not fit the pattern is
-// ignored.
+// The lock file pins each plugin's version, kind and digest. An unpinned plugin runs only with
+// Options.Unpinned, which selects the newest version for this platform and runs it with
+// --describe to find its kind. Paths that do not match the layout are ignored.
 //
-// What it promises: what Find returns is a copy that nobody can change, of a file
-// with the digest that is pinned (package image). The file is a regular executable
-// below DIR, reached without leaving it, that only its owner can write, and the owner
-// is the user of this process or root; the same holds for every folder on the way,
-// and for the lock. A program runs alone, without what is beside its file; anything
-// else, a script, runs with its folder, and the digest is the folder's. Whatever is
-// wrong is told with its path, what was expected, what is there and what to do.
-//
-// A file that is not pinned is run, with --describe, to ask what kind of plugin it is.
+// Find returns an immutable copy with the pinned digest (package image). The file must be a
+// regular executable whose path stays inside DIR. The file, its parent directories up to DIR
+// and the lock must belong to this user or root, and be writable only by their owner. A binary
+// is copied alone. A script is copied with its directory, which the digest then covers.
 package external
 
 import (

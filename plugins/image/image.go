@@ -1,16 +1,11 @@
-// Package image makes copies of programs that nobody can change any more, and says
-// which bytes they are made of. Package external has plugins run from them, so that
-// what was verified is what runs, whatever happens to the files meanwhile.
+// Package image makes immutable copies of programs and computes digests from the copied bytes.
+// Package external runs plugins from these copies, so the verified bytes are the ones
+// executed.
 //
-// A program of one file goes into sealed memory ([Seal]); where the system has none,
-// it is copied into a private folder ([CopyFile]). A script needs what lies beside
-// it, so that its whole folder is what is verified ([SumTree]) and copied
-// ([CopyTree]). What is promised: the digest that comes with a copy is that of the
-// copy's bytes, not of what was there before or after.
-//
-// A process that is being started while a copy is made has it open for writing until
-// it runs its program, and for as long the system may answer ETXTBSY to who runs the
-// copy: a moment later it does not.
+// A binary is copied to sealed memory ([Seal]) or, where that is unsupported, to a private
+// directory ([CopyFile]). A script is hashed and copied with its directory ([SumTree],
+// [CopyTree]). Executing a copy can briefly fail with ETXTBSY, because a process forked during
+// the copy holds it open for writing until its own exec.
 package image
 
 import (

@@ -1,12 +1,11 @@
-// Package lock reads and writes plugins.lock, the list of the plugins that may run:
-// which version of each, and by which digest its file is known on each platform.
+// Package lock reads and writes plugins.lock, which pins one version of each plugin and its
+// digest on each platform. Package external checks it before a plugin runs, and "dona plugin
+// lock" writes it.
 //
 //	[{name: error-share, version: 0.1.0, kind: analysis, platforms: {linux_amd64: "sha256:5891…"}}]
 //
-// Package external asks it before it lets a file run, and dona plugin lock writes
-// it. What it promises: what [Parse] returns holds as a whole, with one version per
-// name, and what is wrong is told with file, line and column, all at once; a file
-// that [Write] was interrupted in is the old one or the new one.
+// [Parse] validates the whole file and reports all errors with their positions. [Write] is
+// atomic.
 package lock
 
 import (

@@ -1,12 +1,9 @@
-// Package probe is the checked way to probe plugins: it has one make a single
-// check of a proxy or of a service's endpoint, and turns the answer into an
-// observation that health can be decided on.
+// Package probe calls a probe plugin for one check of a proxy or an endpoint, and validates
+// the response. The host's checker and proxy-checker call it once per attempt, and host/check
+// decides on health.
 //
-// Whoever schedules checks calls it, once per attempt; schedules, retries and
-// the verdict on health are not its business. What it promises: nothing that was
-// not seen ever succeeds, and nothing that is the fault of the plugin or of the
-// host ever counts against the target. A plugin that is away, late or wrong is
-// INCONCLUSIVE, and so is a success that took longer than the check's timeout.
+// A fault of the plugin or the host never counts for or against the target. An unavailable
+// plugin, a late or invalid response, and a success after the timeout are all INCONCLUSIVE.
 package probe
 
 import (

@@ -1,15 +1,10 @@
-// Package restrict starts a program with less than its user may do: no new
-// privileges, lower priority, limits, and where the kernel has Landlock, a view of
-// the file system in which little can be read and next to nothing written.
+// Package restrict starts a program with no new privileges, a lower priority, resource limits
+// and, where the kernel has Landlock, minimal file system access. Restrictions must be applied
+// between fork and exec, so package runner starts the host's own executable with [Arg].
+// plugins.Dispatch then calls [Main], which restricts itself and executes the program.
 //
-// These hold for a process from a moment on and for all that it starts, so that they
-// have to be laid on between its start and its program. That is what a process of
-// the host's own program does, with [Arg] as its first argument: [Main] lays them on
-// itself and becomes the program. Package runner starts it so (see
-// plugins.Dispatch).
-//
-// It is a wall against mistakes and against programs that are taken over; who may
-// be the host's user is decided elsewhere. Networks are open to the program.
+// This contains faulty or compromised programs. It does not restrict network access, or
+// protect against others who can act as the host's user.
 package restrict
 
 import (

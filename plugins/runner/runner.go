@@ -1,14 +1,11 @@
-// Package runner runs one plugin process for go-plugin and keeps go-plugin from
-// everything that a bad process could do to it: it owns the pipes, the process
-// group and the waiting.
+// Package runner runs one plugin process for go-plugin, and owns its pipes and process group
+// so that a faulty process cannot disrupt go-plugin. Package plugins creates one Process per
+// start.
 //
-// Package plugins makes one Process per start. What it promises: the handshake
-// line, and nothing else of the process's output, reaches go-plugin; stdout and
-// stderr are read until the process is gone, however much is written; the death
-// of the process is seen even while its children hold the pipes; Kill ends the
-// whole group and never blocks longer than its context; when the host goes, the
-// process reads end of file on its lifeline (and, on Linux, is killed by the
-// kernel).
+// Only the handshake line reaches go-plugin. Stdout and stderr are drained until the process
+// exits, and the exit is detected even if children hold the pipes. Kill terminates the whole
+// group and blocks no longer than its context. When the host exits, the process reads EOF on
+// its lifeline pipe and, on Linux, is killed by the kernel.
 package runner
 
 import (

@@ -1,12 +1,9 @@
-// Package strategy is the checked way to strategy plugins: it has them compile
-// load-balancing plans and lets only plans through that clients can execute.
+// Package strategy calls strategy plugins to compile load-balancing plans, and validates the
+// result. The host's planners call it on changes and refreshes, never per request.
 //
-// The host's service plane calls it on changes and on refresh, never for a
-// request. What it promises: a returned plan names only candidates of the
-// request, leaves at least one of them with a weight, uses an algorithm that
-// today's clients execute, and is a message of its own (nothing that the plugin
-// added goes along). A refused plan is an error with the plugin and the reason;
-// the caller keeps the last good one.
+// An accepted plan names only the request's candidates, gives at least one a weight, and uses
+// an algorithm that clients implement. It is a copy without the plugin's unknown fields. An
+// invalid plan is an error, and the caller keeps the last good one.
 package strategy
 
 import (

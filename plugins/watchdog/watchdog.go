@@ -1,10 +1,7 @@
-// Package watchdog makes sure that nothing of a host outlives it, even when the
-// host is killed with SIGKILL: one small process in a session of its own learns
-// over a pipe which process groups and directories there are. At end of file it
-// kills the groups and removes the directories.
-//
-// Package plugins starts it with [Start] and tells it of every plugin; the
-// program's main runs [Main] when it was started as one (see plugins.Dispatch).
+// Package watchdog cleans up after a host, even one killed with SIGKILL. Package plugins calls
+// [Start] and sends each plugin's process group and directories over a pipe. The watchdog
+// process, which runs [Main] in its own session (see plugins.Dispatch), kills the groups and
+// removes the directories at EOF.
 package watchdog
 
 import (

@@ -1,5 +1,5 @@
-// Package prototest walks messages by their descriptors, for tests that hold for every
-// field there is: one that is added later is in them at once.
+// Package prototest walks messages by their descriptors, so that tests of the host, the
+// checker and the worker SDK cover every field, including fields added later.
 package prototest
 
 import (

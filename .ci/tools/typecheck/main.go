@@ -1,5 +1,5 @@
-// Command typecheck type-checks packages for another platform without compiling
-// their dependencies.
+// Command typecheck type-checks packages for another platform without compiling their
+// dependencies. CI runs it.
 //
 // Usage: typecheck DIR GOOS GOARCH PATTERN...
 package main

@@ -1,5 +1,5 @@
-// Package exec is the built-in analysis plugin "exec". It gates a rollout on the exit
-// code of an installed command, or on a number that the command prints.
+// Package exec is the built-in analysis plugin "exec". It gates a rollout on the exit code of
+// an installed command, or on a number that the command prints. Package builtin registers it.
 package exec
 
 import (

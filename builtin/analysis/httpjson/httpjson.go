@@ -1,5 +1,6 @@
 // Package httpjson is the built-in analysis plugin "http-json". It reads one number from a
-// JSON API on a server that the host's administrator has configured.
+// JSON API on a server that the host's administrator has configured. Package builtin registers
+// it.
 package httpjson
 
 import (

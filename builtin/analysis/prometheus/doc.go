@@ -1,9 +1,8 @@
-// Package prometheus is the built-in analysis plugin "prometheus": one instant
-// query against a Prometheus-compatible API.
+// Package prometheus is the built-in analysis plugin "prometheus". It runs an instant query
+// against a Prometheus-compatible API and keeps the raw response as evidence. Package builtin
+// registers [Evaluate], and the host compares the value with the query's thresholds.
 //
-// sdk/plugin serves [Evaluate]; the host compares the value with the query's
-// bounds. What it promises: only a finite number that the server measured at
-// its own now is a value. Everything else is MISSING with the reason first in
-// the detail, except plus infinity, which breaches any upper bound.
-// The server's raw answer is the evidence.
+// Only a finite number, evaluated at the server's current time, counts as a value. +Inf
+// breaches any upper threshold. Anything else is MISSING, and the detail starts with the
+// reason.
 package prometheus

@@ -1,12 +1,9 @@
-// Package webhook is the built-in analysis plugin "webhook": an HTTP endpoint of
-// the operator's own that measures a canary, or judges it.
+// Package webhook is the built-in analysis plugin "webhook". It posts a step's statistics to
+// an operator's HTTP endpoint and keeps the raw response as evidence. Package builtin
+// registers [Analysis].
 //
-// sdk/plugin serves [Analysis]. One evaluation is one POST of what the host knows
-// of the step, and one small JSON object in return. What it promises: an answer
-// counts when it is whole, names the rollout and the step that were asked about,
-// and says pass, breach or a finite number. Everything else is MISSING with the
-// reason first in the detail. The raw answer is the evidence.
-//
-// Secrets come from the plugin's environment and go to hosts that the environment
-// names; a rollout can only name the variable.
+// A response must be complete, name the requested rollout and step, and contain pass, breach
+// or a finite number. Anything else is MISSING, and the detail starts with the reason. Secrets
+// come from the plugin's environment and go only to the hosts listed there; a rollout can only
+// name the variable.
 package webhook

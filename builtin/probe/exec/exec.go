@@ -1,5 +1,5 @@
-// Package exec is the built-in probe "exec". It checks an endpoint with an installed
-// command, such as a Nagios plugin or a shell script.
+// Package exec is the built-in probe "exec". It checks an endpoint with an installed command,
+// such as a Nagios plugin or a shell script. Package builtin registers it.
 package exec
 
 import (

@@ -1,5 +1,5 @@
-// Package grpc is the built-in probe "grpc": an endpoint is well when its
-// grpc.health.v1 service says SERVING. sdk/plugin serves [Probe].
+// Package grpc is the built-in probe "grpc". An endpoint is healthy if its grpc.health.v1
+// service returns SERVING. Package builtin registers [Probe].
 package grpc
 
 import (

@@ -1,9 +1,6 @@
-// Package http is the built-in probe "http": an endpoint is well when it answers a
-// request with a good status and, where the configuration says so, with a text in
-// its body. sdk/plugin serves [Probe].
-//
-// The request goes to the endpoint and nowhere else: a redirect is followed on the
-// same scheme, host and port only, at most three times.
+// Package http is the built-in probe "http". An endpoint is healthy if its response has an
+// expected status and contains the configured string, if any. The probe follows at most three
+// redirects, on the same scheme, host and port. Package builtin registers [Probe].
 package http
 
 import (

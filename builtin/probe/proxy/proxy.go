@@ -1,8 +1,7 @@
-// Package proxy is the built-in probe "proxy", for upstream proxies: whether one takes
-// its credentials (BASIC), at which address its traffic leaves (EGRESS), and whether a
-// routing's target can be reached through it (TARGET). It dials and shakes hands by
-// sdk/worker/upstream, as the gateway does, so that what is checked is what is used.
-// sdk/plugin serves [Probe].
+// Package proxy is the built-in probe "proxy". It checks that an upstream proxy accepts its
+// credentials (BASIC), finds its egress IP (EGRESS), and checks that it reaches a routing's
+// target (TARGET). It connects with sdk/worker/upstream, so that checks use the gateway's
+// handshake. Package builtin registers [Probe].
 package proxy
 
 import (

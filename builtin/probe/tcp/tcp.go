@@ -1,6 +1,5 @@
-// Package tcp is the built-in probe "tcp": an endpoint is well when it takes a
-// connection, and, where the configuration says so, answers a few bytes as it
-// should. sdk/plugin serves [Probe].
+// Package tcp is the built-in probe "tcp". An endpoint is healthy if it accepts a connection
+// and sends the configured response, if any. Package builtin registers [Probe].
 package tcp
 
 import (

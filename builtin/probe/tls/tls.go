@@ -1,6 +1,6 @@
-// Package tls is the built-in probe "tls": an endpoint is well when it completes a
-// handshake with a certificate that is trusted, of the right name, and not about to
-// expire. sdk/plugin serves [Probe].
+// Package tls is the built-in probe "tls". An endpoint is healthy if it completes a handshake
+// with a trusted certificate that has the right name and is not about to expire. Package
+// builtin registers [Probe].
 package tls
 
 import (

@@ -1,8 +1,7 @@
-// Package consistenthash is the built-in strategy that sends what belongs together
-// (a user, a cart, a target host) to the same candidate, for caches and sessions
-// that live there. A candidate that leaves gives away its own keys only, and none
-// gets much more than its share of the calls in flight: V. Mirrokni, M. Thorup,
-// M. Zadimoghaddam, "Consistent Hashing with Bounded Loads", 2016.
+// Package consistenthash is the built-in strategy that sends equal keys, such as a user or a
+// target host, to the same candidate. Package builtin registers it. Removing a candidate
+// remaps only its own keys, and none gets much more than its share of the calls in flight: V.
+// Mirrokni, M. Thorup, M. Zadimoghaddam, "Consistent Hashing with Bounded Loads", 2016.
 package consistenthash
 
 import (

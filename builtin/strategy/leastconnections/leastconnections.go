@@ -1,6 +1,6 @@
-// Package leastconnections is the built-in strategy that compares a few
-// candidates, drawn by weight, and takes the one with the fewest calls in
-// flight per weight. It is the default of services.
+// Package leastconnections is the default strategy of services. It samples a few candidates by
+// weight and picks the one with the fewest calls in flight per weight. Package builtin
+// registers it.
 package leastconnections
 
 import (

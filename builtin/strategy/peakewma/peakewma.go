@@ -1,8 +1,7 @@
-// Package peakewma is the built-in strategy that compares a few candidates, drawn
-// by weight, and takes the one where a call is expected to cost least: latency
-// times calls in flight. The estimate of latency is Finagle's peak EWMA
-// (com.twitter.finagle.loadbalancer.PeakEwma), and comparing a few only is
-// M. Mitzenmacher's power of two choices; both happen in clients, which measure.
+// Package peakewma is the built-in strategy that samples a few candidates by weight and picks
+// the lowest product of latency and calls in flight. Package builtin registers it. Clients do
+// the sampling (M. Mitzenmacher's power of two choices) and estimate latency with Finagle's
+// peak EWMA (com.twitter.finagle.loadbalancer.PeakEwma).
 package peakewma
 
 import (

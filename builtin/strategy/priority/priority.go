@@ -1,6 +1,6 @@
-// Package priority is the built-in strategy that uses groups of candidates (zones
-// of a service, upstreams of a routing) in tiers: a lower tier gets everything
-// while it has anybody left, and the next one what it cannot take.
+// Package priority is the built-in strategy that orders groups of candidates (zones or
+// upstreams) in failover tiers. The lowest tier that has candidates gets the traffic, and the
+// next one gets its overflow. Package builtin registers it.
 package priority
 
 import (

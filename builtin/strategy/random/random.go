@@ -1,5 +1,5 @@
-// Package random is the built-in strategy that draws each candidate at random, by
-// weight. Draws of many clients need no agreement and never fall into step.
+// Package random is the built-in strategy that picks candidates at random, by weight, so that
+// clients need no coordination and never synchronize. Package builtin registers it.
 package random
 
 import (

@@ -1,5 +1,5 @@
-// Package roundrobin is the built-in strategy that takes candidates in turn, by
-// their own weights. It is the plan a service falls back to, made by a plugin.
+// Package roundrobin is the built-in weighted round-robin strategy. Its plan is the same as a
+// service's fallback plan. Package builtin registers it.
 package roundrobin
 
 import (

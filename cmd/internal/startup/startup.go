@@ -1,6 +1,6 @@
-// Package startup is how the programs of the egress plane, proxy-gateway and
-// proxy-checker, start and end: flags that have a variable each, a file, an identity in
-// files, signals, exit codes, and what an admin listener serves.
+// Package startup is the startup and shutdown code of proxy-gateway and proxy-checker: flags,
+// environment variables, the configuration file, the identity, signals, exit codes and the
+// admin listener.
 package startup
 
 import (

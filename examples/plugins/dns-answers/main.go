@@ -1,5 +1,5 @@
-// Command dns-answers is an example of a probe plugin: an endpoint is well when its
-// host name has addresses, or those that the configuration asks for.
+// Command dns-answers is an example probe plugin. An endpoint is healthy if its host name
+// resolves, to one of the expected addresses if any are configured.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command local-first is an example of a strategy plugin: calls stay in one region as
-// long as it has room, and what is more than it can bear spills over to the others.
+// Command local-first is an example strategy plugin. It keeps calls in one region up to that
+// region's capacity, and sends the overflow to the others.
 package main
 
 import (

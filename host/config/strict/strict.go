@@ -1,11 +1,9 @@
-// Package strict reads YAML that is configuration: every key is known, stands
-// once and has a value of its type, and everything that is wrong is told at
-// once, each with file, line, column, key, reason and what is allowed. Aliases
-// and merge keys are expanded. Tags and second documents are rejected.
+// Package strict decodes the YAML configuration of the host, the CLI, the gateway and the
+// checker. Callers pass [Read] a function that declares the allowed keys with [Value.Fields].
 //
-// A reader of configuration calls [Read] with a function that takes the
-// document's root and says, with [Value.Fields], what may be in it. The package
-// does no I/O and knows no setting.
+// It rejects unknown and duplicate keys, wrong types, tags and second documents, and expands
+// aliases and merge keys. It reports all errors together, each with its position, key and
+// allowed values. It does no I/O.
 package strict
 
 import (

@@ -1,5 +1,5 @@
-// Package alarm collects the conditions that need an operator's attention, for
-// the host's status and metrics.
+// Package alarm collects the conditions that need an operator's attention. The host's
+// components raise them, and package host reports them in its status and metrics.
 package alarm
 
 import (

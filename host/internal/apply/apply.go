@@ -1,6 +1,6 @@
-// Package apply configures services from YAML files. It parses each document, compares
-// it with the store, expresses the difference as the requests of the individual RPCs,
-// and runs those in one transaction per service.
+// Package apply configures services from YAML files. It parses each document, compares it with
+// the store, expresses the difference as the requests of the individual RPCs, and runs those
+// in one transaction per service. host/api calls it.
 package apply
 
 import (

@@ -1,5 +1,6 @@
-// Package backup writes and reads the part of a backup that holds the audit
-// archive: Magic, a tar stream of segments/CHAIN/FILE, and the SHA-256 of both.
+// Package backup writes and reads the part of a backup that holds the audit archive: Magic, a
+// tar stream of segments/CHAIN/FILE, and the SHA-256 of both. The embedded store and package
+// hoststore call it.
 package backup
 
 import (

@@ -1,6 +1,7 @@
-// Package cluster coordinates the hosts that share a store: membership, leases
-// for jobs that must run on one host, ownership of the data, and the records
-// that follow a restart, failover or adoption.
+// Package cluster coordinates the hosts that share a store: membership, leases for jobs that
+// must run on one host, ownership of the data, and the records that follow a restart, failover
+// or adoption. Package hoststore joins the cluster, and the API and the background jobs use
+// it.
 package cluster
 
 import (

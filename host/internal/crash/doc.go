@@ -1,10 +1,7 @@
-// Package crash lets tests kill the process at named points of the code, to see
-// that every state in between is one that a restart can live with.
+// Package crash kills the process at named points, so that tests can check recovery from
+// intermediate states. The host's packages call [Point], typically just before and after a
+// commit. It does nothing unless built with the tag "faults".
 //
-// Packages of the host call [Point] at the points worth dying at, such as right
-// before and right after a commit. In a normal build Point is empty and is
-// compiled away. Built with the tag faults, the process is killed with SIGKILL
-// at the point that the environment variable DONA_CRASH_POINT names: "name", or
-// "name:n" for the n-th time it is reached. "name:n:stop" stops it there instead, with
-// SIGSTOP, until somebody continues it.
+// DONA_CRASH_POINT selects the point: "name" sends SIGKILL the first time it is reached,
+// "name:n" the nth time, and "name:n:stop" sends SIGSTOP instead.
 package crash

@@ -1,5 +1,5 @@
-// Package kubeauth verifies Kubernetes service account tokens with the TokenReview API
-// and maps the accounts to identities.
+// Package kubeauth verifies Kubernetes service account tokens with the TokenReview API and
+// maps the accounts to identities. Package hostidentity sets it up for enrollment.
 package kubeauth
 
 import (

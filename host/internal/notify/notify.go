@@ -1,4 +1,4 @@
-// Package notify sends rollout events and alarms to webhooks and Slack.
+// Package notify sends rollout events and alarms to webhooks and Slack. Package host runs it.
 //
 // An event is appended to a bounded log by the transaction that causes it. For each
 // receiver, the host that holds its lease delivers the log in order and stores a cursor

@@ -1,8 +1,9 @@
 // Package planner keeps the load-balancing plans of services and routings up to date.
-// A plane supplies a [Source]; the planner decides when to call the strategy plugin.
+// host/service and host/pool each supply a [Source]; the planner decides when to call the
+// strategy plugin.
 //
-// A slow or failed plugin leaves the last good plan in force and delays no snapshot.
-// Hosts that share a store claim each compilation, so that only one of them runs it.
+// A slow or failed plugin leaves the last good plan in force and delays no snapshot. Hosts
+// that share a store claim each compilation, so that only one of them runs it.
 package planner
 
 import (

@@ -1,4 +1,5 @@
-// Package purge deletes the records that a store index lists.
+// Package purge deletes the records that a store index lists. Packages service, rollout and
+// delivery call it.
 package purge
 
 import "github.com/dodona-project/dodona/host/store"

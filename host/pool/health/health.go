@@ -1,14 +1,14 @@
-// Package health is the pure reducer of proxies: what a check says of one proxy's state.
-// host/pool calls it in the transaction that confirms the check's task; the runs of each
-// task, the brake and who is believed come from host/check. No I/O, no clock of its own.
+// Package health is the state machine of a proxy's health. host/pool calls it in the
+// transaction that completes a check. host/check counts failures and applies mass-failure
+// protection. The package does no I/O and reads no clock.
 //
 //	NEW ──good BASIC──▶ AVAILABLE ──1 failure──▶ SUSPECT ──3 in a row──▶ UNHEALTHY
 //	                        ▲                       │                        │
 //	                        └─ 2 good of BASIC and EGRESS, where enabled ────┘
 //
-// A failure that is not believed demotes nobody. TARGET denies its routing and nothing
-// else. What is inconclusive, or older than what is known, changes nothing. Real traffic
-// acts through [Eject] and [Restore].
+// Inconclusive and outdated results, and failures that host/check does not confirm, leave the
+// state unchanged. A TARGET failure denies only its routing. Real traffic changes the state
+// through [Eject] and [Restore].
 package health
 
 import (

@@ -1,12 +1,9 @@
-// Package ownership is the pure core of the egress plane: who owns a proxy, when that
-// ends, and what a worker's word counts for. Its functions take records and the time
-// and change the records or say why not; host/pool reads and writes those in its
-// transactions. No I/O, no clock of its own.
+// Package ownership implements the rules for assigning proxies to workers. host/pool calls it
+// on the records in its transactions. It does no I/O; times are the store's, in milliseconds.
 //
-// What it keeps true: a proxy has at most one owner; it leaves one only after that
-// worker has acknowledged a view without it and reported no use of it, or after the
-// worker must have closed everything; nothing is extracted that is owned or may be in
-// use. Times are the store's, in milliseconds.
+// A proxy has at most one owner. It is released only after that worker has acknowledged a
+// snapshot without it and reported it unused, or after the deadline by which the worker must
+// have closed all connections. A proxy that is owned or may be in use is never extracted.
 package ownership
 
 import (

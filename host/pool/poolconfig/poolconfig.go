@@ -1,13 +1,8 @@
-// Package poolconfig is the published configuration of the egress plane: which
-// upstreams there are and where their proxies come from, which requests are
-// routed to them, and how long what is handed out holds. It reads the YAML
-// strictly ([Parse]), says what is odd but allowed ([Config.Warnings]) and writes
-// it again ([Config.Render]).
+// Package poolconfig parses, validates and renders the egress plane's configuration:
+// upstreams, their sources, routings and allocation. The host calls [Parse] on published
+// documents, and the CLI before it publishes one. See docs/egress.md for the keys.
 //
-// The host parses what is published, the command line what is checked before.
-// The package does no I/O, resolves no secret and asks no plugin: whether a
-// strategy or a probe exists is for the host to say. docs/egress.md is the page
-// of every key.
+// It does no I/O, so the host resolves secrets and checks that strategies and probes exist.
 package poolconfig
 
 import (

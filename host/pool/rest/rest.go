@@ -1,15 +1,10 @@
-// Package rest serves what applications outside of the worker protocol need of the
-// egress plane over HTTP: extractions, and how many proxies there are. The bodies
-// are the messages of PoolAdmin as JSON, with the names of the .proto file.
+// Package rest is the HTTP API for proxy extraction. Package host mounts [New] on its HTTP
+// listener. Requests go to a [Pool], and their bodies are PoolAdmin messages in JSON, with the
+// field names of the .proto file. Callers need a client certificate or one of the [Tokens].
 //
-//	POST /v1/extractions       with the header Idempotency-Key; 201, 200 for the same again
-//	GET  /v1/extractions/{id}  the caller's own
-//	GET  /v1/availability
-//
-// The host mounts [New] on its HTTP listener. A caller has a bearer token of a
-// file ([Tokens]) or a client certificate that the host takes. The package decides
-// nothing about proxies: its answers are those of a [Pool], and the one thing it
-// adds is the HTTP status.
+//	POST /v1/extractions       requires Idempotency-Key; returns 201, or 200 for a replay
+//	GET  /v1/extractions/{id}  returns only the caller's own extractions
+//	GET  /v1/availability      returns proxy counts
 package rest
 
 import (

@@ -1,10 +1,7 @@
-// Package secret holds the credentials with which proxies are used: where the
-// host reads them ([Resolver]), how hosts agree on their version without storing
-// them ([Key]), and a type that no log, error or document can print
-// ([Credential]).
-//
-// Credentials are in memory only, on the host and on what it sends them to. The
-// store knows a reference and a version. The callers are host/pool and host/api.
+// Package secret handles proxy credentials for host/pool and its subpackages. A [Resolver]
+// reads them, a [Key] lets hosts agree on their version without storing them, and a
+// [Credential] is redacted in logs, errors and documents. Credentials are kept only in memory;
+// the store has a reference and a version.
 package secret
 
 import (

@@ -1,13 +1,10 @@
-// Package source keeps the lists of proxies that upstreams have: those in the
-// configuration, those of files below the host's directory of lists, and those of
-// servers. A [Keeper] reads each again and again, and hands out whole lists only.
+// Package source loads the proxy lists of upstreams from the configuration, from files in the
+// host's list directory and from servers. host/pool/supply runs a [Keeper], which polls each
+// source and returns only complete lists.
 //
-// A line that cannot be read costs that line. A source that cannot be read keeps
-// its last good list, and [Status] says what is wrong and since when; the list's
-// proxies then end with their time to live. Credentials that stand in a list are
-// in memory here and nowhere else, so each host reads each list itself.
-//
-// The caller is host/pool. Nothing here knows a store.
+// Invalid lines are skipped. A failing source keeps its last good list, whose proxies expire
+// with their TTL, and [Status] reports the error. Credentials in a list are never stored, so
+// each host reads every list itself.
 package source
 
 import (

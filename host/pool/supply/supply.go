@@ -1,10 +1,7 @@
-// Package supply brings a pool what its configuration names outside of it: the
-// proxies of lists, and the credentials of both. It reads sources and secrets again
-// and again, agrees with the other hosts on the versions of credentials, and keeps
-// the credentials themselves in memory, which is the only place where they are.
-//
-// Each host runs one [Supplier] over its pool; the pool asks it for credentials
-// when it makes snapshots and answers extractions.
+// Package supply provides a pool with the proxy lists and credentials that its configuration
+// refers to. It polls both, keeps credentials only in memory, and agrees on their versions
+// with the other hosts. Package host runs one [Supplier], which the pool calls for the
+// credentials in snapshots and extractions.
 package supply
 
 import (

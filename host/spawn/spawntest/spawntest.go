@@ -1,5 +1,5 @@
-// Package spawntest looks for what demonstrations leave behind: processes, by /proc, and
-// files. Their tests use it.
+// Package spawntest finds leftover processes (through /proc) and files, for tests of programs
+// that start child processes.
 package spawntest
 
 import (

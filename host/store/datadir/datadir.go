@@ -1,6 +1,6 @@
-// Package datadir guards a host's data directory: it is for its owner only, and for
-// one host at a time. The backends of the store use it. What must not be used is
-// refused with [store.ErrRefused] and is not changed.
+// Package datadir restricts a host's data directory to its owner and locks it for one host at
+// a time. The store backends and the host's other packages that keep files there call it. An
+// unsafe directory is rejected with [store.ErrRefused] and left unchanged.
 package datadir
 
 import (

@@ -1,25 +1,20 @@
-// Package embedded is the store that needs nothing installed: one bbolt file in
-// the host's data directory, for one host at a time.
+// Package embedded is the single-host store: one bbolt file in the data directory. The host
+// and the CLI's offline commands call [Open]. Tests call [OpenMemory], which uses no disk.
 //
-// All records and indexes are kept in memory, where transactions run. Soft
-// writes reach the disk with the next hard commit, or within a second; a hard
-// commit takes one fsync of the data and one of the file's head, shared by all
-// who commit meanwhile, and carries every earlier soft write. A View waits until
-// the hard writes that it shows are durable, so nobody acts on what a crash
-// could undo; a soft Update does not wait. Log entries are read from the file.
+// Transactions run on records and indexes in memory; log entries are read from the file. Soft
+// writes reach the disk within a second, or with the next hard commit. Concurrent hard commits
+// share two fsyncs, of the data and of the file header. A View waits until the hard writes
+// that it sees are durable, so no caller acts on data that a crash could undo. A soft Update
+// does not wait.
 //
-// [Open] verifies the whole file and refuses, with [store.ErrRefused], what it
-// cannot vouch for: a locked or loosely protected directory, damage, other
-// programs' files, newer formats. It never puts a fresh store in place of an
-// existing file. After a clean shutdown, long logs are verified in the background
-// instead. When that or an fsync fails, the store closes itself and tells
-// [Options].Fatal; when the disk is full or read-only, writes fail with
-// [store.ErrFull] or [store.ErrReadOnly] while reads go on, and work again by
-// themselves. Writes that could not reach such a disk are taken back, and with
-// them soft writes made after the first of them: the few that arrived while the
-// disk was being written.
+// Open verifies the whole file and never replaces it. It returns [store.ErrRefused] for a
+// locked or unprotected directory, a corrupt or unrecognized file, or a newer format. After a
+// clean shutdown, long logs are verified in the background. If that or an fsync fails, the
+// store closes and calls [Options].Fatal.
 //
-// Tests of other packages use [OpenMemory], which is the same without the disk.
+// While the disk is full or read-only, reads continue and writes fail with [store.ErrFull] or
+// [store.ErrReadOnly]; recovery is automatic. Writes that did not reach the disk are rolled
+// back, together with the soft writes that followed them.
 package embedded
 
 import (

@@ -1,21 +1,16 @@
-// Package redis is the store that several hosts share: one Redis server, a
-// master found through Sentinels, or the master of one slot of a Cluster.
+// Package redis is the store that several hosts share, on a Redis server, a master found
+// through Sentinel, or the master of one Cluster slot. The host calls [Open], which succeeds
+// while the server is down; [store.Info] then reports what the store is waiting for.
 //
-// A union is committed by one Lua script, which checks what was read and writes
-// everything or nothing. Records are cached in the process, so an Update whose
-// records are cached costs one round trip. A hard one then waits, in a group with
-// all others, until the configured number of replicas has it (WAIT); a View waits
-// for the same, so nobody acts on what a fail-over can take back.
+// One Lua script validates the reads of a batch of transactions and commits it atomically. An
+// Update whose records are cached in the process costs one round trip. Hard updates then share
+// a WAIT for the configured number of replicas. A View waits too, so no caller acts on data
+// that a failover could undo.
 //
-// A server is used only after its data was recognised. Each host remembers, in its
-// data directory, the newest generation and revision that it has seen; a server
-// that is empty or behind that is foreign: reads and writes are refused with
-// [store.ErrForeign] until [Store.Adopt] says to go on from there. Identity, role
-// and revision are looked at when a connection is made and every half second, and
-// the generation by every script.
-//
-// [Open] does not need the server to be up: the store says in [store.Info] what it
-// waits for, and works when it is there.
+// Each host saves the newest generation and revision that it has seen in its data directory. A
+// server that is empty or behind them is foreign: reads and writes fail with
+// [store.ErrForeign] until [Store.Adopt]. The server's identity, role and revision are checked
+// on connection and every 500 ms, and every script checks the generation.
 package redis
 
 import (

@@ -1,11 +1,6 @@
-// Package storetest is the behaviour that every store has to show. Each backend
-// runs it from a test of its own with [Run], on the real thing and never on an
-// imitation; what only one backend promises is tested beside that backend.
-//
-// It has three parts: tables of the contract, a random state machine against a
-// model in memory, and histories of concurrent clients that have to be
-// linearizable. [History] is also for tests that kill the store's process
-// meanwhile.
+// Package storetest is the conformance suite for stores. Each backend's tests call [Run] on
+// the real backend. The suite has table tests of the contract, a randomized comparison with an
+// in-memory model, and linearizability checks. Crash tests also use [History].
 package storetest
 
 import (

@@ -1,6 +1,5 @@
-// Command program is every plugin of package badplugins in one file: its first
-// argument says which one, its second as what. Tests build it; nobody runs it
-// by hand.
+// Command program runs any plugin of package badplugins, whose Build function compiles it for
+// tests. Its arguments are the behaviour and the plugin's KIND/NAME.
 package main
 
 import "github.com/dodona-project/dodona/plugins/badplugins"

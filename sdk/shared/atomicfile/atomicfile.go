@@ -1,5 +1,5 @@
-// Package atomicfile replaces files so that readers see either the old or the new
-// contents. The new file has mode 0600.
+// Package atomicfile replaces files so that readers see either the old or the new contents.
+// The new file has mode 0600. The host, the SDK and the plugin installer call it.
 package atomicfile
 
 import (

@@ -1,5 +1,6 @@
-// Package jsonpath implements the part of JSONPath that selects a single value, for
-// settings that point into the response of another program.
+// Package jsonpath implements the part of JSONPath that selects a single value, for settings
+// that point into the response of another program. The http-json analysis and the proxy list
+// sources call it.
 package jsonpath
 
 import (

@@ -1,4 +1,5 @@
 // Package pemkey converts private keys to PKCS#8, the only encoding that go-spiffe reads.
+// Package svidfile, the gateway and the checker call it to load an identity.
 package pemkey
 
 import (

@@ -1,5 +1,5 @@
-// Package semver parses and orders semantic versions, for targeting rules and plugins.
-// Clients in other languages must match its behaviour.
+// Package semver parses and orders semantic versions, for targeting rules (sdk/dona/match) and
+// plugins (plugins/lock). Clients in other languages must match its behaviour.
 package semver
 
 import (

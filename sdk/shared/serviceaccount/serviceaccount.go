@@ -1,6 +1,6 @@
-// Package serviceaccount identifies SVIDs that were issued for a Kubernetes service
-// account token. Hosts do not renew them, so that they cannot outlive their pod
-// indefinitely; clients present a current token instead.
+// Package serviceaccount identifies SVIDs that were issued for a Kubernetes service account
+// token. Hosts do not renew them, so that they cannot outlive their pod indefinitely; clients
+// present a current token instead. host/identity and sdk/dona/identity call it.
 package serviceaccount
 
 import "crypto/x509"

@@ -1,5 +1,5 @@
-// Package spiffesocket gets a program's identity from the SPIFFE Workload API, which a
-// SPIRE agent or dona svid agent serves.
+// Package spiffesocket gets a program's identity from the SPIFFE Workload API, which a SPIRE
+// agent or dona svid agent serves. The host, the CLI, the gateway and the checker call it.
 package spiffesocket
 
 import (

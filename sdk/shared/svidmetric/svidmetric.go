@@ -1,4 +1,5 @@
-// Package svidmetric exports the expiry of a program's own certificate. It is not a stable API.
+// Package svidmetric exports the expiry of a program's own certificate, for the host, dona
+// proxy, the gateway and the checker. It is not a stable API.
 package svidmetric
 
 import (

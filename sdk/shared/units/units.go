@@ -1,6 +1,6 @@
-// Package units parses the durations, sizes, percentages, booleans and dates that users
-// write in files, flags and environment variables. Callers check ranges. An error
-// follows the name of the setting and does not quote the input.
+// Package units parses the durations, sizes, percentages, booleans and dates in the files,
+// flags and environment variables of all programs. Callers check ranges. An error follows the
+// name of the setting and does not quote the input.
 package units
 
 import (

@@ -1,9 +1,6 @@
-// Package fetch asks an HTTP server in the way in which the built-in analyses
-// may: one host, one MiB, no longer than the context allows. They use it to
-// measure; what an answer means is theirs to say.
-//
-// What comes back was written by somebody else: bodies are bounded, and [Line]
-// makes text of it fit for a person's screen.
+// Package fetch is the HTTP client of the built-in analysis plugins. It follows redirects only
+// on the same host, reads at most 1 MiB and honors the context's deadline. Responses are
+// untrusted: [Line] sanitizes their text for display.
 package fetch
 
 import (

@@ -1,11 +1,8 @@
-// Package reach connects the built-in probes to what they check, and to nothing
-// else: an endpoint's address was written by whoever registered it, so that a probe
-// could be made to knock at doors that are only open to this machine.
-//
-// A [Dialer] refuses loopback, link-local and cloud metadata addresses unless the
-// probe's configuration or its environment allows them. It looks at every address
-// that a name has, and again at the one that is dialled, on each connection.
-// [Failed] says whose fault an error is.
+// Package reach dials targets for the built-in probes. Any registrant can choose an endpoint's
+// address, so a [Dialer] guards against server-side request forgery: it denies loopback,
+// link-local and cloud metadata addresses unless the probe's configuration or environment
+// allows them. For each connection it checks every resolved address, then the one it dials.
+// [Failed] attributes an error to the target or to the probe.
 package reach
 
 import (

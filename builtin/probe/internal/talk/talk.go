@@ -1,5 +1,5 @@
-// Package talk serves the probes' tests: a server on loopback that does with each
-// connection what a test says, so that a target can be as bad as it likes.
+// Package talk runs a scripted server on loopback, which the tests of the built-in probes use
+// as a misbehaving target.
 package talk
 
 import (

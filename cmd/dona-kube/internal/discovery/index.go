@@ -1,5 +1,6 @@
-// Package discovery joins EndpointSlices, pod labels and node labels into endpoints. The
-// work for a pod change depends on the size of its slice, not of its service.
+// Package discovery joins EndpointSlices, pod labels and node labels into endpoints. The work
+// for a pod change depends on the size of its slice, not of its service. dona-kube runs it as
+// the source for package publish.
 package discovery
 
 import (

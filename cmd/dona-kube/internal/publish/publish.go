@@ -1,5 +1,5 @@
-// Package publish mirrors a source of endpoints to the hosts. It sends only differences,
-// and reads the hosts' copy again whenever its own record of that may be wrong.
+// Package publish mirrors a source of endpoints to the hosts, for dona-kube. It sends only
+// differences, and reads the hosts' copy again whenever its own record of that may be wrong.
 package publish
 
 import (

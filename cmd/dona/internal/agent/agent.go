@@ -1,7 +1,7 @@
-// Package agent serves an SVID to the programs of its machine over the SPIFFE Workload
-// API on a unix socket, so that any SPIFFE client takes it and follows its rotation.
-// dona svid agent runs it. Whoever may open the socket gets the SVID with its key, so
-// the socket and its folder are for their owner only. The same socket relays xDS.
+// Package agent serves an SVID and its renewals to local programs over the SPIFFE Workload
+// API, and relays xDS on the same Unix socket. dona svid agent runs it. Any process that can
+// open the socket gets the private key, so only the owner may access the socket and its
+// directory.
 package agent
 
 import (

@@ -1,13 +1,10 @@
-// Package demo shows the product's main job with real processes on one machine:
-// a host, a service in three variants, a client that sends real HTTP requests
-// where the SDK decides, and faults. A good canary is promoted although its
-// analysis plugin is killed on the way, the host is killed and comes back, and a
-// bad canary is rolled back. "dona demo" calls Run; "dona demo-service", which
-// Run starts as its children, calls Serve.
+// Package demo runs a canary demonstration with real processes on one machine: a host, a
+// service with three variants and an SDK client. A good canary is promoted although its
+// analysis plugin is killed, the host is killed and restarted, and a bad canary is rolled
+// back. "dona demo" calls Run, which starts "dona demo-service" children that call Serve.
 //
-// Every sentence of the summary is checked against what was observed: Run fails
-// with the reasons when something did not happen. It leaves no process and no
-// file behind, also when it is interrupted.
+// Run fails if a statement in its summary was not observed. It leaves no process or file
+// behind, even if interrupted.
 package demo
 
 import (

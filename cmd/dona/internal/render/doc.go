@@ -1,8 +1,6 @@
-// Package render turns the host's messages into text for people: tables, the
-// block of a rollout, one line about a change. The command line and the demo
-// call it. It is pure: the same message gives the same text, and nothing here
-// reads a clock or writes anywhere. Everything is ASCII except what the host
-// sent, and that is escaped, so that a name cannot steer a terminal.
+// Package render formats the host's messages as human-readable text for the CLI's commands and
+// the demo. It does no I/O and reads no clock. Its own output is ASCII, and it escapes strings
+// from the host so that they cannot inject terminal control sequences.
 package render
 
 import (

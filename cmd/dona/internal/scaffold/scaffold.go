@@ -1,8 +1,5 @@
-// Package scaffold writes the folder of a new plugin: a Go module with a program, a
-// conformance test and a Makefile, which builds and passes as it is written.
-//
-// The command "dona plugin new" calls it. It promises to leave nothing behind when
-// it fails, and to overwrite nothing.
+// Package scaffold generates a plugin's Go module for "dona plugin new": a working program, a
+// conformance test and a Makefile. It overwrites nothing and leaves nothing behind on failure.
 package scaffold
 
 import (

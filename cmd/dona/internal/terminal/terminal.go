@@ -1,7 +1,5 @@
-// Package terminal knows what a text terminal can do: whether a file is one, how
-// wide it is, and how to redraw a block of lines in place. The command line and
-// the demo write through it; with a file or a pipe instead of a terminal they
-// write plain lines, and this package says which of the two it is.
+// Package terminal detects a terminal and its width, and redraws blocks of lines in place.
+// Packages cliapp and demo call it, and write plain lines if the output is a file or a pipe.
 package terminal
 
 import (

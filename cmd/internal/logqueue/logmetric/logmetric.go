@@ -1,5 +1,6 @@
-// Package logmetric exports the number of dropped log lines to Prometheus. It is
-// separate from logqueue so that programs without metrics do not link the client library.
+// Package logmetric exports the number of dropped log lines to Prometheus, for the host, dona
+// proxy, the gateway and the checker. It is separate from logqueue so that programs without
+// metrics do not link the client library.
 package logmetric
 
 import (

@@ -1,4 +1,5 @@
-// Package startuptest compares programs with the pages about them.
+// Package startuptest checks a program against its page in the manual. The tests of
+// proxy-gateway and proxy-checker call it.
 package startuptest
 
 import (

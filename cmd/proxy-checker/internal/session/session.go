@@ -1,10 +1,7 @@
-// Package session keeps a checker at work: it registers with a control plane, takes
-// tasks from its stream, has them checked by a fixed number of workers and reports what
-// they saw. It registers again when there is another probe, and with growing waits when
-// the control plane is away.
-//
-// A task is held by its lease: what was not reported in its time is given to somebody
-// else, so nothing here is kept across a restart.
+// Package session is the work loop of proxy-checker. It registers with a host, receives tasks
+// on a stream, runs them on a fixed number of workers and reports the results. It registers
+// again when its probes change, and with backoff while the control plane is unavailable. Tasks
+// are leased and are reassigned on expiry, so nothing is kept across a restart.
 package session
 
 import (

@@ -1,6 +1,5 @@
-// Package settings reads what a proxy checker is started with: its command line, the
-// variables of its environment and its file. It says what is wrong with them, and
-// nothing is started from settings that do not hold.
+// Package settings reads and validates the flags, environment variables and configuration file
+// of proxy-checker, which calls it before starting anything.
 package settings
 
 import (

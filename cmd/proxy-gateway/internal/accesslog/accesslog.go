@@ -1,5 +1,5 @@
-// Package accesslog writes one JSON line per request or tunnel. A slow or failing
-// destination loses entries, which are counted, and never delays traffic.
+// Package accesslog writes one JSON line per request or tunnel for package forward. A slow or
+// failing destination loses entries, which are counted, and never delays traffic.
 package accesslog
 
 import (

@@ -1,6 +1,5 @@
-// Package clients knows who may use a gateway: names, each with a file that has the
-// password. Files are read again while the gateway runs, so that a password is changed
-// by replacing its file.
+// Package clients authenticates the clients of proxy-gateway. Each client has a name and a
+// password file, which is reloaded while the gateway runs.
 package clients
 
 import (

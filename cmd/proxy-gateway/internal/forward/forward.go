@@ -1,17 +1,16 @@
-// Package forward is the gateway's data path: a forward proxy that takes HTTP/1.1
-// requests in absolute form and CONNECT from clients, and leads each through an upstream
-// proxy, or straight to its target where a routing says so.
+// Package forward is the data path of proxy-gateway. It accepts HTTP/1.1 absolute-form and
+// CONNECT requests and forwards each through an upstream proxy, or directly if its routing
+// specifies that.
 //
-// A request goes this way: its head is read (package wire); its client is asked who it
-// is; [Routes] say which routing it belongs to; that routing's policy judges the target;
-// a proxy is picked, or waited for (package wait); a connection is opened or taken from
-// the idle ones; then an exchange or a tunnel copies bytes until its end, and the proxy is
-// released. A request that may have been delivered is retried only if it is idempotent
-// and fully buffered. Package outlier keeps failing proxies out of rotation.
+// For each request it parses the head (package wire), authenticates the client, finds the
+// routing in [Routes] and checks the target against its policy. It then picks a proxy or
+// queues for one (package wait), opens or reuses a connection, copies the data and releases
+// the proxy. A request that may have been delivered is retried only if it is idempotent and
+// fully buffered. Package outlier keeps failing proxies out of rotation.
 //
-// One goroutine serves a client's connection, and one more a body that is sent. Tunnels run
-// on the event loops of package socket. Everything that may take long has a limit of time, and nothing
-// on this path asks the host or the store.
+// Each client connection has one goroutine, and a second while it sends a body. Tunnels run on
+// the event loops of package socket. Every slow step has a timeout, and none calls the host or
+// the store.
 package forward
 
 import (

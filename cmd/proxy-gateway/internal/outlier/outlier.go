@@ -1,9 +1,9 @@
-// Package outlier finds bad proxies from the results of real requests and keeps them out
-// of one gateway's rotation until a trial request succeeds.
+// Package outlier finds bad proxies from the request results that package forward reports, and
+// keeps them out of one gateway's rotation until a trial request succeeds.
 //
-// Most failures could be the proxy's or the target's. They count against a proxy only
-// when another proxy reaches the same target. The package changes no state in the control
-// plane: it adds its verdicts to the outcomes that the gateway reports.
+// Most failures could be the proxy's or the target's. They count against a proxy only when
+// another proxy reaches the same target. The package changes no state in the control plane: it
+// adds its verdicts to the outcomes that the gateway reports.
 package outlier
 
 import (

@@ -1,7 +1,8 @@
 // Package socket provides TCP connections driven by the gateway's own epoll loops. Unlike
-// package net, it remembers that a socket is drained, which saves a failing read per
-// message, and it can call a function when data arrives, so that an idle tunnel needs no
-// goroutine. On systems other than Linux, its constructors return those of package net.
+// package net, it remembers that a socket is drained, which saves a failing read per message,
+// and it can call a function when data arrives, so that an idle tunnel needs no goroutine. On
+// systems other than Linux, its constructors return those of package net. proxy-gateway and
+// package forward call it.
 package socket
 
 import (

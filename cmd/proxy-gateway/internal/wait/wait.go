@@ -1,7 +1,6 @@
-// Package wait is the queue of requests for which nothing has room yet: bounded, first
-// come first served for each client, and fair between clients, so that one that asks a
-// hundred times does not stand a hundred times before one that asks once. The gateway
-// has one for each routing that waits.
+// Package wait is a bounded queue of requests that are waiting for capacity. It is FIFO for
+// each client and fair between clients, however many requests one of them queues. Package
+// forward has one for each routing that queues requests.
 package wait
 
 import (

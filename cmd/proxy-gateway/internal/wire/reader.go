@@ -1,16 +1,12 @@
-// Package wire reads and writes HTTP/1.1 messages the way a forward proxy has to: heads
-// are parsed strictly, so that no other program can read them in another way, and bodies
-// are copied piece by piece in a framing of our own making. The gateway's forward package
-// is its only user.
+// Package wire reads and writes HTTP/1.1 messages for package forward. To prevent request
+// smuggling, it parses heads strictly and reframes bodies as it streams them.
 //
-// What is strict: lines end in CRLF and nothing else; there is no folding, no space
-// before a colon, no control character; one Content-Length, or one Transfer-Encoding that
-// says chunked, never both. Whatever does not keep to that is a [*Malformed] and ends
-// its connection, because where the next message begins is then anybody's guess.
-// Responses whose syntax is wrong but unambiguous are repaired instead.
+// Lines must end in CRLF and contain no folding, space before a colon or control character. A
+// message may have one Content-Length or one chunked Transfer-Encoding, never both. A
+// violation is a [*Malformed] and closes the connection, because the start of the next message
+// is unknown. Responses with invalid but unambiguous syntax are repaired instead.
 //
-// Heads are slices of the [Reader]'s buffer and live until its next read. Nothing here
-// knows of connections, deadlines or proxies.
+// Heads are slices of the [Reader]'s buffer and are valid until its next read.
 package wire
 
 import (

@@ -1,10 +1,7 @@
-// Command apiref writes docs/api-control-plane.md and docs/api-egress.md: the references
-// of the dona.v1 and of the controlplane.v1 services. What the calls are comes from the
-// compiled contract, what they promise from the comments in the .proto files, who may
-// call them and how often from the table of host/api, the limits from host/limits and
-// host/pool/poolconfig, and which action a rollout takes in which state from the code that
-// decides it. "make docs" runs it at the root of the tree, and a test fails when a page is
-// older than any of them.
+// Command apiref generates docs/api-control-plane.md and docs/api-egress.md from the protocol
+// descriptors and comments, the access policy of host/api, the limits in host/limits and
+// host/pool/poolconfig, and the rollout state machine. "make docs" runs it at the repository
+// root, and a test fails if a page is out of date.
 package main
 
 import (

@@ -1,4 +1,5 @@
-// Package dump describes a whole store in a form that one backend can pass to another.
+// Package dump describes a whole store in a form that the embedded and Redis backends can pass
+// to each other.
 package dump
 
 import (

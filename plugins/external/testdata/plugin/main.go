@@ -1,5 +1,5 @@
-// Command plugin is a plugin of the tests: the last line of its file says its name and
-// version, so that one program, written to many places, is many plugins.
+// Command plugin is a plugin for the tests of package external. It reads its name and version
+// from the last line of its executable, so that one build can act as many plugins.
 package main
 
 import (
