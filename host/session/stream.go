@@ -7,6 +7,7 @@ import (
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/refusal"
@@ -21,9 +22,10 @@ type Stream struct {
 	generation uint64
 	leaseID    string
 
-	mu     sync.Mutex // orders heartbeats and End
-	allow  bucket     // heartbeats
-	queued *renewals  // the batch with the last heartbeat, if any
+	mu       sync.Mutex    // orders heartbeats and End
+	limiter  *rate.Limiter // of heartbeats
+	lastBeat time.Time     // includes rejected heartbeats
+	queued   *renewals     // the batch with the last heartbeat, if any
 
 	beats    atomic.Uint64
 	deferred atomic.Pointer[deferred] // nil if the stored lease is exact
@@ -37,9 +39,10 @@ type Stream struct {
 }
 
 func newStream(r *Registry, n name, l *statev1.Lease) *Stream {
+	perSecond := max(10, 4/r.rules.Heartbeat.Seconds())
 	return &Stream{
 		registry: r, name: n, generation: l.GetGeneration(), leaseID: l.GetLeaseId(),
-		allow: newBucket(r.rules.Heartbeat), done: make(chan struct{}),
+		limiter: rate.NewLimiter(rate.Limit(perSecond), int(2*perSecond)), lastBeat: time.Now(), done: make(chan struct{}),
 	}
 }
 
@@ -103,10 +106,11 @@ func (s *Stream) submit(ctx context.Context, one *renewal) (*renewals, error) {
 	}
 	r := s.registry
 	// An early heartbeat usually announces a drain or a failure.
-	routine := now.Sub(s.allow.last) >= r.rules.Heartbeat/2
-	if !s.allow.take(now) {
+	routine := now.Sub(s.lastBeat) >= r.rules.Heartbeat/2
+	s.lastBeat = now
+	if !s.limiter.AllowN(now, 1) {
 		r.metrics.beats.WithLabelValues("flood").Inc()
-		return nil, refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.allow.rate))
+		return nil, refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.limiter.Limit()))
 	}
 	if routine && r.busy() {
 		one.mayDefer = true
@@ -210,26 +214,4 @@ func (r *Registry) breakOff(tx store.Tx, n name, l *statev1.Lease) (froze *state
 
 func replacedOrGone() *refusal.Error {
 	return refusal.New(refusal.Aborted, "the lease has ended or was taken over: register again")
-}
-
-// A bucket bounds heartbeats: a steady rate and a burst of two seconds' worth.
-type bucket struct {
-	rate   float64 // a second
-	tokens float64
-	last   time.Time
-}
-
-func newBucket(heartbeat time.Duration) bucket {
-	rate := max(10, 4/heartbeat.Seconds())
-	return bucket{rate: rate, tokens: 2 * rate, last: time.Now()}
-}
-
-func (b *bucket) take(now time.Time) bool {
-	b.tokens = min(2*b.rate, b.tokens+b.rate*now.Sub(b.last).Seconds())
-	b.last = now
-	if b.tokens < 1 {
-		return false
-	}
-	b.tokens--
-	return true
 }
