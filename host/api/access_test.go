@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -102,7 +103,7 @@ func TestOnlyViewerTokensSurviveAStoreOutage(t *testing.T) {
 	fatal(t, call(viewer))
 	fatal(t, call(admin))
 	st.down.Store(true)
-	eventually(t, "the cache is stale", func() bool { return status.Code(call(admin)) == codes.Unavailable })
+	testwait.Until(t, "the cache is stale", func() bool { return status.Code(call(admin)) == codes.Unavailable })
 	fatal(t, call(viewer))
 	refused(t, "an unverified token", call(unused), codes.Unavailable, "")
 }

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -43,8 +42,7 @@ func (t notingTx) Put(key string, value []byte) error {
 // TestAnyRecordDamaged damages each record of a service in turn. No call panics,
 // nobody may watch or serve who might not before, and the service beside it goes on.
 func TestAnyRecordDamaged(t *testing.T) {
-	memory := embedded.OpenMemory(embedded.Options{})
-	t.Cleanup(func() { _ = memory.Close() })
+	memory := memoryStore(t)
 	st := &noting{Store: memory, keys: map[string]bool{}}
 	e := newEdge(t, onStore(st))
 	c := ctx(t)

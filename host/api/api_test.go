@@ -140,6 +140,23 @@ func newSigner(t *testing.T) *audit.Signer {
 	return s
 }
 
+func memoryStore(t *testing.T) store.Store {
+	st := embedded.OpenMemory(embedded.Options{})
+	t.Cleanup(func() { _ = st.Close() })
+	return st
+}
+
+// onBothStores runs a test on the embedded store and, as a long test, on Redis.
+func onBothStores(t *testing.T, test func(*testing.T, store.Store)) {
+	t.Run("embedded", func(t *testing.T) { test(t, memoryStore(t)) })
+	t.Run("redis", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("long test")
+		}
+		test(t, overRedis(t))
+	})
+}
+
 func newEdge(t *testing.T, options ...option) *edge {
 	t.Helper()
 	o := setup{heartbeat: 5 * time.Second}
@@ -148,8 +165,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 	}
 	st := o.shared
 	if st == nil {
-		st = embedded.OpenMemory(embedded.Options{})
-		t.Cleanup(func() { _ = st.Close() })
+		st = memoryStore(t)
 	}
 	ledger := audit.New("example.org")
 	dial := append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, o.dial...)
@@ -332,6 +348,25 @@ func refused(t *testing.T, name string, err error, code codes.Code, field string
 	if !named {
 		t.Errorf("%s: %q does not name %s", name, s.Message(), field)
 	}
+}
+
+// auditRejected checks that a call failed because its audit entry could not be written.
+func auditRejected(t *testing.T, name string, err error) {
+	t.Helper()
+	refused(t, name, err, codes.Unavailable, "")
+	if reason := detail[*errdetails.ErrorInfo](err).GetReason(); reason != "audit" {
+		t.Errorf("%s: the reason is %q, want audit", name, reason)
+	}
+}
+
+// detail returns the error's status detail of type D, or nil.
+func detail[D any](err error) (found D) {
+	for _, d := range status.Convert(err).Details() {
+		if d, ok := d.(D); ok {
+			found = d
+		}
+	}
+	return found
 }
 
 // longestRun is how often the most frequent of the letters is repeated in a row:

@@ -27,7 +27,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
@@ -510,12 +509,7 @@ func TestRateLimit(t *testing.T) {
 		}
 	}
 	refused(t, "called without end", limited, codes.ResourceExhausted, "")
-	retry := false
-	for _, d := range status.Convert(limited).Details() {
-		_, is := d.(*errdetails.RetryInfo)
-		retry = retry || is
-	}
-	if !retry {
+	if detail[*errdetails.RetryInfo](limited) == nil {
 		t.Error("the answer does not say when to try again")
 	}
 }
@@ -560,17 +554,7 @@ func TestStoreAway(t *testing.T) {
 			},
 			"StartRollout": func() error { _, err := e.client.StartRollout(ctx(t), start(nil)); return err },
 		} {
-			err := do()
-			refused(t, verb+" with the store "+name, err, codes.Unavailable, "")
-			reason := ""
-			for _, d := range status.Convert(err).Details() {
-				if i, ok := d.(*errdetails.ErrorInfo); ok {
-					reason = i.Reason
-				}
-			}
-			if reason != "audit" {
-				t.Errorf("%s with the store %s: the reason is %q, want audit", verb, name, reason)
-			}
+			auditRejected(t, verb+" with the store "+name, do())
 		}
 		fatal(t, a.stream.Send(&donav1.EndpointHeartbeat{}))
 		b := e.register(endpoint(func(b *donav1.EndpointHeartbeat) { b.EndpointId = "b" }))
@@ -603,8 +587,7 @@ func (b blind) View(c context.Context, fn func(store.ReadTx) error) error {
 // last snapshot, if it was to be given it when the store was read last.
 func TestWatchWhileTheStoreIsAway(t *testing.T) {
 	var away atomic.Bool
-	st := embedded.OpenMemory(embedded.Options{})
-	t.Cleanup(func() { _ = st.Close() })
+	st := memoryStore(t)
 	e := newEdge(t, onStore(blind{st, &away}))
 	e.register(endpoint(nil))
 	as := func(caller string) donav1.ControlPlane_WatchConfigClient {
@@ -649,7 +632,7 @@ func FuzzRequests(f *testing.F) {
 		f.Add(uint8(0), b)
 	}
 	f.Fuzz(func(t *testing.T, which uint8, data []byte) {
-		e := fuzzEdge(t)
+		e := newEdge(t) // each input gets an empty store
 		methods := unaryMethods()
 		err := e.conn.Invoke(ctx(t), methods[int(which)%len(methods)], data, &donav1.Empty{}, grpc.ForceCodecV2(raw{}))
 		if code := status.Code(err); code == codes.Unknown || code == codes.Internal && !strings.Contains(err.Error(), "unmarshal") {
@@ -657,6 +640,3 @@ func FuzzRequests(f *testing.F) {
 		}
 	})
 }
-
-// fuzzEdge is a server of its own for each input: what one stores is no other's.
-func fuzzEdge(t *testing.T) *edge { return newEdge(t) }

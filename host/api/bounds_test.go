@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/sdk/worker"
 )
 
@@ -136,15 +137,10 @@ func TestStreamDuration(t *testing.T) {
 func TestWorkerOutlivesItsStreams(t *testing.T) {
 	f := newFleet(t, bounded(api.Bounds{StreamDuration: 400 * time.Millisecond}))
 	f.available(2)
-	w, err := worker.New(worker.Config{Target: f.address, ClusterID: "c1", WorkerID: "w1", InstanceID: "i2", MaxConnections: 100})
-	fatal(t, err)
-	c, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- w.Run(c) }()
-	defer func() { cancel(); <-done }()
-	eventually(t, "the worker has its proxies", func() bool { v := w.View(); return v != nil && v.Proxies() == 2 })
+	w := f.supervised(worker.Config{WorkerID: "w1", MaxConnections: 100})
+	testwait.Until(t, "the worker has its proxies", func() bool { v := w.View(); return v != nil && v.Proxies() == 2 })
 	was := w.View().Version()
-	eventually(t, "another snapshot, on another stream", func() bool { return w.View().Version() > was })
+	testwait.Until(t, "another snapshot, on another stream", func() bool { return w.View().Version() > was })
 	if n := w.Stats().Sessions; n != 1 {
 		t.Errorf("%d sessions", n)
 	}

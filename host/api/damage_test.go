@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 )
 
 // TestDamagedRecords: a record that does not parse hides no other, and holds up no
@@ -92,8 +92,7 @@ func TestDamagedRecords(t *testing.T) {
 // of it away. Who watches keeps its last good form, and all that changes around it;
 // alarms name it; and whoever writes it anew mends it.
 func TestDamageWithinAService(t *testing.T) {
-	shared := embedded.OpenMemory(embedded.Options{})
-	t.Cleanup(func() { _ = shared.Close() })
+	shared := memoryStore(t)
 	e := newEdge(t, onStore(shared))
 	c := ctx(t)
 	flag := func(name string) {
@@ -149,21 +148,13 @@ func TestDamageWithinAService(t *testing.T) {
 	}
 	alarmed := func(feeds *snapshot.Feeds, parts ...string) {
 		t.Helper()
-		for {
+		testwait.Eventually(t, func() error {
 			all := strings.Join(feeds.Alarms(), "\n")
-			found := len(parts) > 0 || all == ""
-			for _, p := range parts {
-				found = found && strings.Contains(all, p)
+			if len(parts) == 0 && all != "" || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(all, p) }) {
+				return fmt.Errorf("the alarms are %q, want %q", all, parts)
 			}
-			if found {
-				return
-			}
-			select {
-			case <-c.Done():
-				t.Fatalf("the alarms are %q, wanted is %q", all, parts)
-			case <-time.After(10 * time.Millisecond):
-			}
-		}
+			return nil
+		})
 	}
 	next := watch(e.feeds)
 	next("all", ids, []string{"f", "g"})

@@ -18,7 +18,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -57,20 +56,9 @@ func (s *hookedStore) Update(c context.Context, d store.Durability, fn func(stor
 }
 
 func applyOnBothStores(t *testing.T, test func(*testing.T, gitops, *hookedStore)) {
-	run := func(t *testing.T, st store.Store) {
+	onBothStores(t, func(t *testing.T, st store.Store) {
 		hooked := &hookedStore{Store: st}
 		test(t, newGitops(t, onStore(hooked)), hooked)
-	}
-	t.Run("embedded", func(t *testing.T) {
-		st := embedded.OpenMemory(embedded.Options{})
-		t.Cleanup(func() { _ = st.Close() })
-		run(t, st)
-	})
-	t.Run("redis", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("long test")
-		}
-		run(t, overRedis(t))
 	})
 }
 

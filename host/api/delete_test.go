@@ -13,9 +13,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
@@ -63,17 +63,7 @@ func (k *keyLog) leftOfWeb(t *testing.T) (left []string) {
 }
 
 func TestDelete(t *testing.T) {
-	t.Run("embedded", func(t *testing.T) {
-		st := embedded.OpenMemory(embedded.Options{})
-		t.Cleanup(func() { _ = st.Close() })
-		testDelete(t, &keyLog{Store: st})
-	})
-	t.Run("redis", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("long test")
-		}
-		testDelete(t, &keyLog{Store: overRedis(t)})
-	})
+	onBothStores(t, func(t *testing.T, st store.Store) { testDelete(t, &keyLog{Store: st}) })
 }
 
 func testDelete(t *testing.T, st *keyLog) {
@@ -113,7 +103,7 @@ func testDelete(t *testing.T, st *keyLog) {
 	call(codes.OK, "StartDeployment", `{"release_id":"web/2","strategy":2}`, "WAITING")
 	call(codes.FailedPrecondition, "DeleteRelease", `{"release_id":"web/2"}`, "deployment")
 	call(codes.OK, "StartDeployment", `{"release_id":"web/2","strategy":2,"ready_timeout_seconds":1}`, "")
-	eventually(t, "the deployment times out", func() bool {
+	testwait.Until(t, "the deployment times out", func() bool {
 		return !slices.ContainsFunc(s.status("web").Deployments, func(d *donav1.Deployment) bool { return d.State != donav1.Deployment_STATE_FAILED })
 	})
 	fatal(t, s.start(start(nil)))

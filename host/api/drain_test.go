@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -147,7 +148,7 @@ func TestRollingRestartLosesNoRequests(t *testing.T) {
 	}
 	for i := 1; i <= 12 && !t.Failed(); i++ {
 		served, stop := serve(fmt.Sprint("e", i%2))
-		eventually(t, "the replacement receives traffic", func() bool { return served.Load() > 0 })
+		testwait.Until(t, "the replacement receives traffic", func() bool { return served.Load() > 0 })
 		stopOld()
 		stopOld = stop
 	}

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -49,8 +49,7 @@ type twin struct {
 
 func twins(t *testing.T) [2]twin {
 	t.Helper()
-	st := embedded.OpenMemory(embedded.Options{})
-	t.Cleanup(func() { _ = st.Close() })
+	st := memoryStore(t)
 	var both [2]twin
 	for i := range both {
 		way := &gate{Store: st}
@@ -98,22 +97,6 @@ func (h twin) always(service, endpoint string) (newest func() uint64, stop func(
 	return last.Load, stop
 }
 
-// eventually waits for a condition, with a patience that only a hang uses up.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	late := time.NewTimer(30 * time.Second)
-	defer late.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("waited in vain until %s", what)
-		}
-	}
-}
-
 // clientOf is a client of both, and which one it is at.
 func clientOf(t *testing.T, hosts [2]twin) (c *dona.Client, web *dona.Service, on, other twin) {
 	t.Helper()
@@ -141,17 +124,17 @@ func TestEndpointMovesToTheOtherHost(t *testing.T) {
 			own, err := c.Register(t.Context(), dona.OwnEndpoint{Service: "web", ID: "own", Address: "127.0.0.1:81", Variant: "v1"})
 			fatal(t, err)
 			fatal(t, own.Wait(ctx(t)))
-			eventually(t, "the other host shows it", func() bool { return newest() > 0 })
+			testwait.Until(t, "the other host shows it", func() bool { return newest() > 0 })
 			lease := own.LeaseID()
 			began := time.Now()
 			end(on)
-			eventually(t, "it is registered again", func() bool { return own.LeaseID() != lease })
+			testwait.Until(t, "it is registered again", func() bool { return own.LeaseID() != lease })
 			t.Logf("registered again after %v", time.Since(began).Round(time.Millisecond))
 			// What comes later shows it too.
 			before := newest()
 			_, err = other.client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.RolloutPercent = 10 }))
 			fatal(t, err)
-			eventually(t, "a change shows it", func() bool { return newest() > before })
+			testwait.Until(t, "a change shows it", func() bool { return newest() > before })
 			stop()
 			fatal(t, own.Close(ctx(t)))
 		})
@@ -173,7 +156,7 @@ func TestNewestStreamWinsAcrossHosts(t *testing.T) {
 		fatal(t, err)
 		streams = append(streams, s)
 	}
-	eventually(t, "it is there", func() bool { return newest() > 0 })
+	testwait.Until(t, "it is there", func() bool { return newest() > 0 })
 	if err := streams[0].Send(endpoint(func(b *donav1.EndpointHeartbeat) { b.Sequence = 2 })); err != nil && !errors.Is(err, io.EOF) {
 		t.Fatal(err)
 	}
@@ -183,7 +166,7 @@ func TestNewestStreamWinsAcrossHosts(t *testing.T) {
 	before := newest()
 	_, err := hosts[1].client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.RolloutPercent = 10 }))
 	fatal(t, err)
-	eventually(t, "a change shows it", func() bool { return newest() > before })
+	testwait.Until(t, "a change shows it", func() bool { return newest() > before })
 	stop()
 	ack, err := streams[1].CloseAndRecv()
 	fatal(t, err)
@@ -264,7 +247,7 @@ func TestClientsOfTwoHosts(t *testing.T) {
 	fatal(t, own.Wait(ctx(t)))
 	all := func(what string, ok func(dona.Status) bool) {
 		t.Helper()
-		eventually(t, what, func() bool {
+		testwait.Until(t, what, func() bool {
 			return !slices.ContainsFunc(services[:], func(s *dona.Service) bool { return !ok(s.Status()) })
 		})
 	}

@@ -29,6 +29,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
@@ -189,7 +190,7 @@ func (e *edge) healthy(src api.Identity, r *running) {
 	_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx(e.t), &grpc_health_v1.HealthCheckRequest{})
 	fatal(e.t, err)
 	_ = conn.Close()
-	eventually(e.t, "no handler is left", func() bool { now, _ := r.all(); return now == 0 })
+	testwait.Until(e.t, "no handler is left", func() bool { now, _ := r.all(); return now == 0 })
 }
 
 // TestPaths: a path that is not exactly a method's reaches no handler, whoever asks.
@@ -334,7 +335,7 @@ func TestFloods(t *testing.T) {
 			over := c.drain()
 			err := flood.send(c)
 			if flood.held > 0 {
-				eventually(t, "it holds its handlers", func() bool { now, _ := r.of(c); return now == flood.held })
+				testwait.Until(t, "it holds its handlers", func() bool { now, _ := r.of(c); return now == flood.held })
 			}
 			_, most := r.of(c)
 			t.Logf("sent for %s: %v; at most %d handlers at once", time.Since(begin).Round(time.Millisecond), err, most)
@@ -350,7 +351,7 @@ func TestFloods(t *testing.T) {
 				t.Errorf("%d handlers ran at once, more than one connection may have", most)
 			}
 			calm := time.Now()
-			eventually(t, "the processor is free again", func() bool { return busy(300*time.Millisecond) < 0.5 })
+			testwait.Until(t, "the processor is free again", func() bool { return busy(300*time.Millisecond) < 0.5 })
 			t.Logf("free again after %s", time.Since(calm).Round(time.Millisecond))
 			var left uint64
 			for range 200 { // what was allocated goes with the next collections
@@ -438,7 +439,7 @@ func TestBootstrapFloods(t *testing.T) {
 			_ = conn.Close()
 			_ = c.conn.Close()
 			<-over
-			eventually(t, "memory is given back", func() bool { return memory() < before+32<<20 })
+			testwait.Until(t, "memory is given back", func() bool { return memory() < before+32<<20 })
 		})
 	}
 }

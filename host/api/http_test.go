@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -73,7 +74,7 @@ func TestWatchWithConnectClients(t *testing.T) {
 		}
 		fatal(t, watch.Close())
 	}
-	eventually(t, "the watches end with their clients", func() bool { return s.ended(controlPlane+"WatchConfig") == 3 })
+	testwait.Until(t, "the watches end with their clients", func() bool { return s.ended(controlPlane+"WatchConfig") == 3 })
 }
 
 func TestLimitsAreSharedBetweenTransports(t *testing.T) {
@@ -85,7 +86,7 @@ func TestLimitsAreSharedBetweenTransports(t *testing.T) {
 	u := s.login("/admin/bob")
 	for transport, call := range u.transports() {
 		var err error
-		eventually(t, "the rate limit applies", func() bool { err = call(donav1.HostAdmin_CheckStore_FullMethodName, "{}"); return err != nil })
+		testwait.Until(t, "the rate limit applies", func() bool { err = call(donav1.HostAdmin_CheckStore_FullMethodName, "{}"); return err != nil })
 		refused(t, transport, err, codes.ResourceExhausted, "rate limit")
 	}
 	u.watchAll() // one on each of three transports
@@ -94,7 +95,7 @@ func TestLimitsAreSharedBetweenTransports(t *testing.T) {
 	}
 	memory.Store(99)
 	for _, call := range s.login("/admin/eve").transports() {
-		eventually(t, "load is shed", func() bool {
+		testwait.Until(t, "load is shed", func() bool {
 			return strings.Contains(status.Convert(call(controlPlane+"ListServices", "{}")).Message(), "memory")
 		})
 	}

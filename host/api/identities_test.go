@@ -37,6 +37,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
@@ -438,7 +439,7 @@ func TestNoHandshake(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		_ = conn.Close()
-		eventually(t, name+": counted as refused", func() bool { return e.counted("dona_grpc_connections_refused_total") > before })
+		testwait.Until(t, name+": counted as refused", func() bool { return e.counted("dona_grpc_connections_refused_total") > before })
 	}
 	if n := e.counted("dona_rpc_total"); n != 0 {
 		t.Errorf("%v calls reached a handler", n)
@@ -446,7 +447,7 @@ func TestNoHandshake(t *testing.T) {
 	if _, err := grpc_health_v1.NewHealthClient(e.as(mtls(good))).Check(ctx(t), &grpc_health_v1.HealthCheckRequest{}); err != nil {
 		t.Errorf("a good one: %v", err)
 	}
-	eventually(t, "only the good one is counted", func() bool { return e.counted("dona_grpc_connections") == 1 })
+	testwait.Until(t, "only the good one is counted", func() bool { return e.counted("dona_grpc_connections") == 1 })
 }
 
 // TestExpiry: a connection ends with its certificate, and what it registered lasts
@@ -476,7 +477,7 @@ func TestExpiry(t *testing.T) {
 	if got := e.status("web").Config.Endpoints; len(got) != 1 {
 		t.Errorf("the endpoints are %v", got)
 	}
-	eventually(t, "hung up", func() bool { return e.counted("dona_grpc_connections") == 1 })
+	testwait.Until(t, "hung up", func() bool { return e.counted("dona_grpc_connections") == 1 })
 	registering(t, e.as(mtls(ca.Source("/svc/web"))), "web", "a")
 }
 
@@ -573,7 +574,7 @@ func TestCaps(t *testing.T) {
 	for _, s := range open {
 		_, _ = s.Recv()
 	}
-	eventually(t, "the identity may call again", func() bool {
+	testwait.Until(t, "the identity may call again", func() bool {
 		conn := e.as(mtls(web))
 		defer func() { _ = conn.Close() }()
 		return check(conn) == nil

@@ -11,24 +11,11 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
-func TestInsights(t *testing.T) {
-	t.Run("embedded", func(t *testing.T) {
-		st := embedded.OpenMemory(embedded.Options{})
-		t.Cleanup(func() { _ = st.Close() })
-		testInsights(t, st)
-	})
-	t.Run("redis", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("long test")
-		}
-		testInsights(t, overRedis(t))
-	})
-}
+func TestInsights(t *testing.T) { onBothStores(t, testInsights) }
 
 func testInsights(t *testing.T, st store.Store) {
 	s := newSite(t, onStore(st))

@@ -15,7 +15,6 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -300,16 +299,7 @@ func TestNoReloadWithoutAudit(t *testing.T) {
 			"ReloadPlugin": e.admin.ReloadPlugin, "ResetPlugin": e.admin.ResetPlugin,
 		} {
 			_, err := do(ctx(t), prometheus())
-			refused(t, verb+" with the store "+name, err, codes.Unavailable, "")
-			reason := ""
-			for _, d := range status.Convert(err).Details() {
-				if i, ok := d.(*errdetails.ErrorInfo); ok {
-					reason = i.Reason
-				}
-			}
-			if reason != "audit" {
-				t.Errorf("%s with the store %s: the reason is %q, want audit", verb, name, reason)
-			}
+			auditRejected(t, verb+" with the store "+name, err)
 		}
 	}
 	if did := e.plugins.done(); len(did) != 0 {

@@ -7,15 +7,12 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/dodona-project/dodona/host/store/embedded"
 )
 
 // TestRestart: what was answered survives the host, and the same requests again
 // change nothing.
 func TestRestart(t *testing.T) {
-	st := embedded.OpenMemory(embedded.Options{})
-	defer func() { _ = st.Close() }()
+	st := memoryStore(t)
 	e := newEdge(t, onStore(st))
 	e.variant("web", "v1")
 	e.variant("web", "v2")

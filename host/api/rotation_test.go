@@ -23,6 +23,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
 	sdkidentity "github.com/dodona-project/dodona/sdk/dona/identity"
@@ -166,11 +167,11 @@ func TestRotationOverMTLS(t *testing.T) {
 		}
 		inside++
 	}
-	eventually(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
+	testwait.Until(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
 	tokens.start()
 	hosts.start()
 	back := time.Now()
-	eventually(t, "another SVID", func() bool { _, err := r.GetX509SVID(); return err == nil })
+	testwait.Until(t, "another SVID", func() bool { _, err := r.GetX509SVID(); return err == nil })
 	t.Logf("%d calls while no host was there to renew; another SVID %s after it was back", inside, time.Since(back).Round(time.Millisecond))
 	fatal(t, call())
 
@@ -300,7 +301,7 @@ func TestStreamsOutliveRotations(t *testing.T) {
 		}
 		return len(entries)
 	}
-	eventually(t, "the first snapshots", func() bool {
+	testwait.Until(t, "the first snapshots", func() bool {
 		for n := range versions {
 			if versions[n].Load() == 0 {
 				return false
@@ -338,7 +339,7 @@ func TestStreamsOutliveRotations(t *testing.T) {
 	s, err := control.GetStatus(life, &donav1.GetStatusRequest{Service: "web"})
 	fatal(t, err)
 	now := s.Config.Version
-	eventually(t, "every stream to have the change", func() bool {
+	testwait.Until(t, "every stream to have the change", func() bool {
 		for n := range versions {
 			if versions[n].Load() < now {
 				return false
@@ -349,7 +350,7 @@ func TestStreamsOutliveRotations(t *testing.T) {
 	if a, err := e.issuer.Status(life); err != nil || a.Old == "" {
 		t.Errorf("the authority was not changed: %+v, %v", a, err)
 	}
-	eventually(t, "descriptors to be closed", func() bool { return open() <= before+2 })
+	testwait.Until(t, "descriptors to be closed", func() bool { return open() <= before+2 })
 	for n, reg := range beats {
 		if ack, err := reg.CloseAndRecv(); err != nil || ack.Heartbeats == 0 {
 			t.Errorf("registration %d ended with %v, %v", n, ack, err)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -94,17 +95,9 @@ func TestStatusReaderIsCut(t *testing.T) {
 		_, err := e.client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.Flag, r.RolloutPercent = "g", uint32(i) }))
 		fatal(t, err)
 		version := e.status("web").Config.Version
-		for begin := time.Now(); seen.Load() < version; time.Sleep(10 * time.Millisecond) {
-			if time.Since(begin) > patience {
-				t.Fatalf("who reads has seen version %d, want %d", seen.Load(), version)
-			}
-		}
+		testwait.Until(t, "the reading client has the change", func() bool { return seen.Load() >= version })
 	}
-	for begin := time.Now(); e.ended(donav1.ControlPlane_WatchStatus_FullMethodName) == 0; time.Sleep(20 * time.Millisecond) {
-		if time.Since(begin) > patience {
-			t.Fatal("who does not read is not cut off")
-		}
-	}
+	testwait.Until(t, "the stalled client is cut off", func() bool { return e.ended(donav1.ControlPlane_WatchStatus_FullMethodName) > 0 })
 	for err == nil {
 		_, err = stopped.Recv()
 	}

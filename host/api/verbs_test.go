@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/host/internal/testwait"
 )
 
 const (
@@ -80,16 +82,13 @@ func (e *edge) status(service string) *donav1.StatusReply {
 // until ticks the rollouts until a service's is in a state.
 func (e *edge) until(service string, want donav1.RolloutStatus_State) {
 	e.t.Helper()
-	for begin := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+	testwait.Eventually(e.t, func() error {
 		e.rollouts.Tick(ctx(e.t))
-		got := e.status(service).Rollout
-		if got.GetState() == want {
-			return
+		if got := e.status(service).Rollout; got.GetState() != want {
+			return fmt.Errorf("%s: the rollout is %v, want %s", service, got, want)
 		}
-		if time.Since(begin) > patience {
-			e.t.Fatalf("%s: the rollout is %v, want %s", service, got, want)
-		}
-	}
+		return nil
+	})
 }
 
 // fails reports failed calls of the canary, as many as a gate needs.
@@ -310,17 +309,13 @@ func TestStartRefusedByState(t *testing.T) {
 func TestDeploymentStates(t *testing.T) {
 	e := newEdge(t, withHeartbeat(time.Hour)) // nobody sends one
 	c := ctx(t)
-	wait := func(service string, want donav1.Deployment_State) *donav1.Deployment {
+	wait := func(service string, want donav1.Deployment_State) (d *donav1.Deployment) {
 		t.Helper()
-		for begin := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-			d := e.status(service).Deployments[0]
-			if d.State == want {
-				return d
-			}
-			if time.Since(begin) > patience {
-				t.Fatalf("%s: the deployment is %v, want %s", service, d, want)
-			}
-		}
+		testwait.Until(t, fmt.Sprintf("the deployment of %s is %s", service, want), func() bool {
+			d = e.status(service).Deployments[0]
+			return d.State == want
+		})
+		return d
 	}
 	deploy := func(service, number string, canary bool) *donav1.StartDeploymentRequest {
 		r := &donav1.StartDeploymentRequest{ReleaseId: service + "/" + number, Environment: "prod", Strategy: donav1.StartDeploymentRequest_STRATEGY_RECREATE}

@@ -1,12 +1,12 @@
 package api_test
 
 import (
-	"context"
 	"testing"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
@@ -16,32 +16,15 @@ import (
 func TestWorkerSDK(t *testing.T) {
 	f := newFleet(t)
 	ids := f.available(6)
-	begin := func(id string) (*worker.Worker, func()) {
-		t.Helper()
-		w, err := worker.New(worker.Config{Target: f.address, ClusterID: "c1", WorkerID: id, InstanceID: id + "-1", Zone: id, MaxConnections: 100})
-		fatal(t, err)
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan error, 1)
-		go func() { done <- w.Run(ctx) }()
-		end := func() {
-			cancel()
-			if err := <-done; err != nil && ctx.Err() == nil {
-				t.Errorf("%s: %v", id, err)
-			}
-		}
-		return w, end
-	}
-	one, endOne := begin("one")
-	defer endOne()
-	two, endTwo := begin("two")
-	defer endTwo()
+	one := f.supervised(worker.Config{WorkerID: "one", Zone: "one", MaxConnections: 100})
+	two := f.supervised(worker.Config{WorkerID: "two", Zone: "two", MaxConnections: 100})
 	owns := func(w *worker.Worker) int {
 		if v := w.View(); v != nil {
 			return v.Proxies()
 		}
 		return 0
 	}
-	eventually(t, "all proxies to be owned, by both", func() bool { return owns(one) > 0 && owns(two) > 0 && owns(one)+owns(two) == len(ids) })
+	testwait.Until(t, "all proxies to be owned, by both", func() bool { return owns(one) > 0 && owns(two) > 0 && owns(one)+owns(two) == len(ids) })
 	for _, id := range ids {
 		if one.View().Proxy(id) != nil && two.View().Proxy(id) != nil {
 			t.Errorf("%s is in both views", id)
@@ -55,7 +38,7 @@ func TestWorkerSDK(t *testing.T) {
 	one.Report(worker.Outcome{ProxyID: lease.Proxy.ID, Routing: "all", Stage: controlplanev1.Outcome_STAGE_TUNNEL, Success: true})
 	one.Drain()
 	used := lease.Proxy.ID
-	eventually(t, "what one does not use to be two's", func() bool { return owns(two) == len(ids)-1 })
+	testwait.Until(t, "what one does not use to be two's", func() bool { return owns(two) == len(ids)-1 })
 	extract := func(key string, n uint32) (*controlplanev1.ExtractResponse, error) {
 		return f.pools.Extract(ctx(t), &controlplanev1.ExtractRequest{IdempotencyKey: key, Upstream: "dc", Count: n})
 	}
@@ -69,11 +52,11 @@ func TestWorkerSDK(t *testing.T) {
 		}
 	}
 	lease.Release()
-	eventually(t, "an extraction of what was drained", func() bool {
+	testwait.Until(t, "an extraction of what was drained", func() bool {
 		got, err := extract("b", 1)
 		return err == nil && len(got.Proxies) == 1
 	})
-	eventually(t, "the outcome to be sent", func() bool { return one.Stats().Reported > 0 })
+	testwait.Until(t, "the outcome to be sent", func() bool { return one.Stats().Reported > 0 })
 }
 
 // A worker that exits right after Leave must own nothing, or its proxies would be
@@ -81,16 +64,8 @@ func TestWorkerSDK(t *testing.T) {
 func TestWorkerSDKLeave(t *testing.T) {
 	f := newFleet(t)
 	ids := f.available(6)
-	w, err := worker.New(worker.Config{Target: f.address, ClusterID: "c1", WorkerID: "one", InstanceID: "one-1"})
-	fatal(t, err)
-	running, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- w.Run(running) }()
-	defer func() {
-		cancel()
-		fatal(t, <-done)
-	}()
-	eventually(t, "all proxies to be owned", func() bool { return w.View() != nil && w.View().Proxies() == len(ids) })
+	w := f.supervised(worker.Config{WorkerID: "one"})
+	testwait.Until(t, "all proxies to be owned", func() bool { return w.View() != nil && w.View().Proxies() == len(ids) })
 	fatal(t, w.Leave(ctx(t)))
 	listed, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{})
 	fatal(t, err)

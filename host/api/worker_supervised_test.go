@@ -11,14 +11,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
 // supervised runs the SDK's worker against the edge until the test ends.
-func (f *fleet) supervised(id string) *worker.Worker {
+func (f *fleet) supervised(config worker.Config) *worker.Worker {
 	f.t.Helper()
-	w, err := worker.New(worker.Config{Target: f.address, ClusterID: "c1", WorkerID: id, InstanceID: id + "-1", Zone: "z1"})
+	config.Target, config.ClusterID, config.InstanceID = f.address, "c1", config.WorkerID+"-1"
+	w, err := worker.New(config)
 	fatal(f.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -26,7 +28,7 @@ func (f *fleet) supervised(id string) *worker.Worker {
 	f.t.Cleanup(func() {
 		cancel()
 		if err := <-ended; err != nil {
-			f.t.Errorf("worker %s: %v", id, err)
+			f.t.Errorf("worker %s: %v", config.WorkerID, err)
 		}
 	})
 	return w
@@ -40,7 +42,7 @@ func TestWorkerOfTheSDK(t *testing.T) {
 		t.Skip("long test")
 	}
 	f := newFleet(t)
-	w := f.supervised("w2")
+	w := f.supervised(worker.Config{WorkerID: "w2", Zone: "z1"})
 	f.available(6)
 	shop := &worker.Request{Target: target.Target{Name: "shop.example", Port: 443}, Method: "CONNECT"}
 	route := func() *worker.Routing {
@@ -49,7 +51,7 @@ func TestWorkerOfTheSDK(t *testing.T) {
 		}
 		return nil
 	}
-	eventually(t, "it has all proxies", func() bool { v := w.View(); return v != nil && v.Proxies() == 6 })
+	testwait.Until(t, "it has all proxies", func() bool { v := w.View(); return v != nil && v.Proxies() == 6 })
 
 	lease, err := w.Pick(route(), 0, nil)
 	fatal(t, err)
@@ -57,9 +59,9 @@ func TestWorkerOfTheSDK(t *testing.T) {
 	busy := lease.Proxy.ID
 	_, err = f.pools.BeginDrain(ctx(t), &controlplanev1.BeginDrainRequest{ProxyId: busy, Reason: "test"})
 	fatal(t, err)
-	eventually(t, "the drained proxy has left the view", func() bool { return w.View().Proxy(busy) == nil })
+	testwait.Until(t, "the drained proxy has left the view", func() bool { return w.View().Proxy(busy) == nil })
 	acked := w.View().Version()
-	eventually(t, "it is acknowledged and reported", func() bool {
+	testwait.Until(t, "it is acknowledged and reported", func() bool {
 		list, err := f.pools.ListWorkers(ctx(t), &controlplanev1.ListWorkersRequest{})
 		fatal(t, err)
 		for _, x := range list.Workers {
@@ -94,25 +96,25 @@ func TestWorkerOfTheSDK(t *testing.T) {
 		}
 	}
 	lease.Release()
-	eventually(t, "it is released, and given out again", func() bool { return w.View().Proxy(busy) != nil })
+	testwait.Until(t, "it is released, and given out again", func() bool { return w.View().Proxy(busy) != nil })
 
 	document := strings.ReplaceAll(poolDocument, "name: all", "name: other")
 	began := time.Now()
 	_, err = f.pools.PublishConfig(ctx(t), &controlplanev1.PublishConfigRequest{Yaml: document})
 	fatal(t, err)
-	eventually(t, "the publication is in force", func() bool { r := route(); return r != nil && r.Name == "other" })
+	testwait.Until(t, "the publication is in force", func() bool { r := route(); return r != nil && r.Name == "other" })
 	t.Logf("a publication is in force after %v", time.Since(began).Round(time.Millisecond))
 
 	for range 1000 {
 		w.Report(worker.Outcome{ProxyID: busy, Routing: "other", Stage: controlplanev1.Outcome_STAGE_TUNNEL, Success: true})
 	}
-	eventually(t, "the outcomes have arrived", func() bool { return w.Stats().Reported == 1000 })
+	testwait.Until(t, "the outcomes have arrived", func() bool { return w.Stats().Reported == 1000 })
 
 	held := w.View().Version()
 	_, err = f.workers.RegisterWorker(ctx(t), workerNamed("w2"))
 	fatal(t, err)
-	eventually(t, "it has its session back", func() bool { return w.Stats().Sessions >= 2 })
-	eventually(t, "and gets snapshots in it", func() bool { return w.View().Version() > held })
+	testwait.Until(t, "it has its session back", func() bool { return w.Stats().Sessions >= 2 })
+	testwait.Until(t, "and gets snapshots in it", func() bool { return w.View().Version() > held })
 	if s := w.Stats(); s.Refused != 0 || s.Dropped != 0 || w.State() != worker.Serving {
 		t.Errorf("%+v, %v", s, w.State())
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
@@ -78,7 +79,7 @@ func TestXDSSharingAppliesToEachResource(t *testing.T) {
 	lrs := openXDS(t, shop, lrsMethod, loadReport("", "api", 0))
 	fatal(t, lrs.SendMsg(loadReport("", "web", 5)))
 	fatal(t, lrs.SendMsg(loadReport("", "api", 7)))
-	eventually(t, "the report is counted", func() bool { return len(e.status("api").Stats) > 0 })
+	testwait.Until(t, "the report is counted", func() bool { return len(e.status("api").Stats) > 0 })
 	if got, denied := e.status("api").Stats[0], e.status("web").Stats; got.Requests != 7 || got.LoadReported != 7 || len(denied) > 0 {
 		t.Errorf("stats of api: %v, of web: %v", got, denied)
 	}
@@ -102,7 +103,7 @@ func TestXDSAcknowledgementsShowInStatus(t *testing.T) {
 	ads := openXDS(t, e.conn, adsMethod, req)
 	req.ResponseNonce, req.ErrorDetail = ads.expect("portValue", 1).Nonce, status.New(codes.InvalidArgument, "bad\naddress").Proto()
 	fatal(t, ads.SendMsg(req))
-	eventually(t, "the NACK shows", func() bool { return e.status("web").Watchers.RejectedClients == 1 })
+	testwait.Until(t, "the NACK shows", func() bool { return e.status("web").Watchers.RejectedClients == 1 })
 	if w := e.status("web").Watchers; w.XdsClients != 1 || w.OnCurrentVersion != 0 || w.Rejected[0].RejectedReason != `xDS NACK: "bad\naddress"` {
 		t.Errorf("watchers: %v", w)
 	}
@@ -110,10 +111,10 @@ func TestXDSAcknowledgementsShowInStatus(t *testing.T) {
 	fatal(t, err)
 	req.ResponseNonce, req.ErrorDetail = ads.expect("portValue", 0).Nonce, nil
 	fatal(t, ads.SendMsg(req))
-	eventually(t, "the ACK shows", func() bool { return e.status("web").Watchers.OnCurrentVersion == 1 })
+	testwait.Until(t, "the ACK shows", func() bool { return e.status("web").Watchers.OnCurrentVersion == 1 })
 	req.ResourceNames = nil
 	fatal(t, ads.SendMsg(req))
-	eventually(t, "the client leaves", func() bool { return proto.Size(e.status("web").Watchers) == 0 })
+	testwait.Until(t, "the client leaves", func() bool { return proto.Size(e.status("web").Watchers) == 0 })
 }
 
 func TestXDSWarmsClustersBeforeRoutingToThem(t *testing.T) {
