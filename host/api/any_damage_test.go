@@ -74,7 +74,7 @@ func TestAnyRecordDamaged(t *testing.T) {
 	keys := slices.Sorted(maps.Keys(st.keys))
 	st.mu.Unlock()
 	watch := func(service string) error {
-		c, cancel := context.WithTimeout(c, 10*time.Second)
+		c, cancel := context.WithCancel(c)
 		defer cancel()
 		w, err := e.client.WatchConfig(c, &donav1.WatchConfigRequest{Service: service})
 		fatal(t, err)

@@ -35,6 +35,7 @@ import (
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -74,6 +75,7 @@ type option func(*setup)
 
 type setup struct {
 	heartbeat time.Duration
+	address   string
 	wrap      func(store.Store) store.Store
 	shared    store.Store
 	sends     time.Duration
@@ -96,6 +98,13 @@ func withStore(wrap func(store.Store) store.Store) option { return func(s *setup
 
 // onStore has the host use a store that the caller closes.
 func onStore(st store.Store) option { return func(s *setup) { s.shared = st } }
+
+// onReservedPort keeps other servers off the port of a host that stops before its clients do.
+func onReservedPort(t *testing.T) option {
+	address, err := loopback.Free()
+	fatal(t, err)
+	return func(s *setup) { s.address = address }
+}
 
 // withSends sets how long a send may be blocked.
 func withSends(d time.Duration) option { return func(s *setup) { s.sends = d } }
@@ -159,7 +168,7 @@ func onBothStores(t *testing.T, test func(*testing.T, store.Store)) {
 
 func newEdge(t *testing.T, options ...option) *edge {
 	t.Helper()
-	o := setup{heartbeat: 5 * time.Second}
+	o := setup{heartbeat: time.Minute, address: "127.0.0.1:0"} // most tests send no heartbeats
 	for _, set := range options {
 		set(&o)
 	}
@@ -229,7 +238,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 	transports, err := api.NewEdge(serve)
 	fatal(t, err)
 	server := transports.GRPC
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", o.address)
 	fatal(t, err)
 	served := make(chan struct{})
 	go func() { defer close(served); _ = server.Serve(listener) }()

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
@@ -502,12 +503,10 @@ func TestPolicyTable(t *testing.T) {
 func TestRateLimit(t *testing.T) {
 	e := newEdge(t)
 	var limited error
-	for range 2000 {
-		if _, err := e.client.ListServices(ctx(t), &donav1.ListServicesRequest{}); err != nil {
-			limited = err
-			break
-		}
-	}
+	testwait.Until(t, "the limit of one call per second applies", func() bool {
+		_, limited = e.admin.CheckStore(ctx(t), &donav1.CheckStoreRequest{})
+		return limited != nil
+	})
 	refused(t, "called without end", limited, codes.ResourceExhausted, "")
 	if detail[*errdetails.RetryInfo](limited) == nil {
 		t.Error("the answer does not say when to try again")

@@ -90,6 +90,9 @@ func TestStreamsAtOnce(t *testing.T) {
 func TestStreamDuration(t *testing.T) {
 	const lasts = 300 * time.Millisecond
 	f := newFleet(t, bounded(api.Bounds{StreamDuration: lasts}))
+	f.createServices("web")
+	statuses, err := f.client.WatchStatus(ctx(t), &donav1.GetStatusRequest{Service: "web"})
+	fatal(t, err)
 	for range 2 {
 		began := time.Now()
 		s, err := f.workers.WatchSnapshots(ctx(t), &controlplanev1.WatchSnapshotsRequest{WorkerId: "w1", SessionId: f.session})
@@ -113,22 +116,11 @@ func TestStreamDuration(t *testing.T) {
 		_, err = tasks.Recv()
 	}
 	refused(t, "a stream of tasks", err, codes.Unavailable, "maximum age of 300ms")
-	// Others are not bounded by it.
-	status, err := f.client.WatchStatus(ctx(t), &donav1.GetStatusRequest{Service: "web"})
-	fatal(t, err)
-	ended := make(chan error, 1)
-	go func() {
-		for {
-			if _, err := status.Recv(); err != nil {
-				ended <- err
-				return
-			}
-		}
-	}()
-	select {
-	case err := <-ended:
-		t.Errorf("a stream of statuses ended: %v", err)
-	case <-time.After(2 * lasts):
+	// An operator's stream has outlived all of those, and still delivers changes.
+	f.shareWith("web", "shop")
+	for s := new(donav1.StatusReply); s.Shared == nil; {
+		s, err = statuses.Recv()
+		fatal(t, err)
 	}
 }
 

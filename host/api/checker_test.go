@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -122,6 +123,9 @@ func TestChecker(t *testing.T) {
 			t.Fatalf("%d tasks of one service are held in a window of 4", len(held))
 		case len(held) == 2 && len(checked) == n/2: // a reconnect widens nothing
 			cancel()
+			testwait.Until(t, "the old stream can claim no more tasks", func() bool {
+				return e.ended(controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName) == 3 // with the two rejected ones
+			})
 			c, cancel = context.WithCancel(ctx(t))
 			defer cancel()
 			s = e.tasks(c, "i1")

@@ -88,7 +88,7 @@ func TestDrainSkipsSilentWatchersAndDeadHosts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	e, dead := newEdge(t), newEdge(t)
+	e, dead := newEdge(t), newEdge(t, onReservedPort(t))
 	stranded := registerWeb(t, drainClient(t, dead.address), "a", "127.0.0.1:1")
 	dead.server.Stop()
 	r := registerWeb(t, drainClient(t, e.address+","+dead.address), "a", "127.0.0.1:1")

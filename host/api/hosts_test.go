@@ -53,7 +53,7 @@ func twins(t *testing.T) [2]twin {
 	var both [2]twin
 	for i := range both {
 		way := &gate{Store: st}
-		both[i] = twin{newEdge(t, onStore(way)), way}
+		both[i] = twin{newEdge(t, onStore(way), onReservedPort(t)), way}
 	}
 	return both
 }
@@ -126,10 +126,8 @@ func TestEndpointMovesToTheOtherHost(t *testing.T) {
 			fatal(t, own.Wait(ctx(t)))
 			testwait.Until(t, "the other host shows it", func() bool { return newest() > 0 })
 			lease := own.LeaseID()
-			began := time.Now()
 			end(on)
 			testwait.Until(t, "it is registered again", func() bool { return own.LeaseID() != lease })
-			t.Logf("registered again after %v", time.Since(began).Round(time.Millisecond))
 			// What comes later shows it too.
 			before := newest()
 			_, err = other.client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.RolloutPercent = 10 }))
@@ -227,7 +225,6 @@ func TestClientsOfTwoHosts(t *testing.T) {
 	hosts := twins(t)
 	const clients = 8
 	var services [clients]*dona.Service
-	var on [2]int
 	var dead, alive twin
 	var first *dona.Client
 	for i := range services {
@@ -235,11 +232,6 @@ func TestClientsOfTwoHosts(t *testing.T) {
 		services[i] = web
 		if i == 0 {
 			first, dead, alive = c, at, other
-		}
-		if at.edge == hosts[1].edge {
-			on[1]++
-		} else {
-			on[0]++
 		}
 	}
 	own, err := first.Register(t.Context(), dona.OwnEndpoint{Service: "web", ID: "own", Address: "127.0.0.1:81", Variant: "v1"})
@@ -286,16 +278,12 @@ func TestClientsOfTwoHosts(t *testing.T) {
 		reply, err := h.client.GetStatus(ctx(t), &donav1.GetStatusRequest{Service: "web"})
 		fatal(t, err)
 		want := reply.GetConfig().GetVersion()
-		began := time.Now()
 		all(fmt.Sprintf("all are at version %d", want), func(st dona.Status) bool { return st.Version >= want && !st.Stale })
-		t.Logf("all at version %d after %v", want, time.Since(began).Round(time.Millisecond))
 	}
 	change(dead, 10)
 	same(dead)
-	began := time.Now()
 	dead.kill()
 	all("all are at the host that is left", func(st dona.Status) bool { return st.Host == alive.at() && !st.Stale })
-	t.Logf("of %d and %d clients all at one host after %v", on[0], on[1], time.Since(began).Round(time.Millisecond))
 	change(alive, 20)
 	same(alive)
 	for _, s := range services {

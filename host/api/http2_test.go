@@ -12,13 +12,13 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
+	"go.uber.org/goleak"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc"
@@ -30,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
@@ -246,6 +247,11 @@ func TestFloods(t *testing.T) {
 	ca := svidtest.NewCA(t, domain)
 	e, r := besieged(t, ca)
 	web := ca.Source("/svc/web")
+	feed, err := e.feeds.Subscribe("web", snapshot.Watcher{}) // start the feed's goroutines, which outlive its watchers
+	fatal(t, err)
+	defer feed.Close()
+	_, err = feed.Next(ctx(t))
+	fatal(t, err)
 	watch := &donav1.WatchConfigRequest{Service: "web"}
 	path := donav1.ControlPlane_WatchConfig_FullMethodName
 	for _, flood := range []struct {
@@ -330,7 +336,7 @@ func TestFloods(t *testing.T) {
 		{"nothing after the preface", func(*frames) error { return nil }, 0},
 	} {
 		t.Run(flood.name, func(t *testing.T) {
-			before, begin := memory(), time.Now()
+			before, existing := memory(), goleak.IgnoreCurrent()
 			c := e.frames(web)
 			over := c.drain()
 			err := flood.send(c)
@@ -338,7 +344,7 @@ func TestFloods(t *testing.T) {
 				testwait.Until(t, "it holds its handlers", func() bool { now, _ := r.of(c); return now == flood.held })
 			}
 			_, most := r.of(c)
-			t.Logf("sent for %s: %v; at most %d handlers at once", time.Since(begin).Round(time.Millisecond), err, most)
+			t.Logf("sent: %v; at most %d handlers at once", err, most)
 			// While it holds its connection, another one is served.
 			conn := e.as(mtls(ca.Source("/svc/api")))
 			_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx(t), &grpc_health_v1.HealthCheckRequest{})
@@ -350,19 +356,8 @@ func TestFloods(t *testing.T) {
 			if _, most := r.of(c); most > 250 {
 				t.Errorf("%d handlers ran at once, more than one connection may have", most)
 			}
-			calm := time.Now()
-			testwait.Until(t, "the processor is free again", func() bool { return busy(300*time.Millisecond) < 0.5 })
-			t.Logf("free again after %s", time.Since(calm).Round(time.Millisecond))
-			var left uint64
-			for range 200 { // what was allocated goes with the next collections
-				if left = memory(); left < before+32<<20 {
-					break
-				}
-				time.Sleep(10 * time.Millisecond)
-			}
-			if left >= before+32<<20 {
-				t.Errorf("%d MiB are left in use", (left-before)>>20)
-			}
+			testwait.Eventually(t, func() error { return goleak.Find(existing) }) // nothing still works on the flood
+			testwait.Until(t, "memory is given back", func() bool { return memory() < before+32<<20 })
 		})
 	}
 }
@@ -450,16 +445,4 @@ func memory() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapInuse + m.StackInuse
-}
-
-// busy is how much of a processor this process uses.
-func busy(during time.Duration) float64 {
-	used := func() time.Duration {
-		var u syscall.Rusage
-		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
-		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-	}
-	before, begin := used(), time.Now()
-	time.Sleep(during)
-	return float64(used()-before) / float64(time.Since(begin))
 }

@@ -127,7 +127,7 @@ func TestEachCallForEachRole(t *testing.T) {
 	}
 }
 
-// callEmpty makes a call with an empty message; running out of time is an answer, too.
+// callEmpty makes a call with an empty message and waits for the first response.
 func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, md protoreflect.MethodDescriptor) error {
 	t.Helper()
 	c := ctx(t)
@@ -143,16 +143,7 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, md protorefle
 		t.Fatal(err)
 	}
 	fatal(t, s.CloseSend())
-	answered := make(chan error, 1)
-	go func() { answered <- s.RecvMsg(reply) }()
-	select {
-	case err := <-answered:
-		return err
-	case <-time.After(2 * time.Second): // it waits for something to tell: it was let in
-		cancel()
-		<-answered
-		return nil
-	}
+	return s.RecvMsg(reply)
 }
 
 // TestOtherObjects: what a request names has to be the caller's own, and the answer
@@ -236,9 +227,7 @@ func TestOtherObjects(t *testing.T) {
 			return err
 		}, codes.OK},
 		controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
-			c, cancel := context.WithTimeout(ctx(t), 2*time.Second)
-			defer cancel()
-			s, err := controlplanev1.NewCheckerControlPlaneClient(conn).StreamCheckTasks(c, &controlplanev1.StreamCheckTasksRequest{CheckerId: name, InstanceId: "i1",
+			s, err := controlplanev1.NewCheckerControlPlaneClient(conn).StreamCheckTasks(ctx(t), &controlplanev1.StreamCheckTasksRequest{CheckerId: name, InstanceId: "i1",
 				Levels: []controlplanev1.CheckLevel{controlplanev1.CheckLevel_CHECK_LEVEL_BASIC}, MaxInFlight: 1})
 			return recv(s, &controlplanev1.CheckTask{}, err)
 		}, codes.Unavailable}, // there is nothing to check
@@ -328,16 +317,22 @@ func checkerNamed(id string) *controlplanev1.RegisterCheckerRequest {
 // registering holds an endpoint until the test ends.
 func registering(t *testing.T, conn *grpc.ClientConn, service, id string) donav1.ControlPlane_RegisterEndpointClient {
 	t.Helper()
-	s, err := donav1.NewControlPlaneClient(conn).RegisterEndpoint(ctx(t))
+	s, err := tryRegistering(t, conn, service, id)
 	fatal(t, err)
-	fatal(t, s.Send(endpoint(func(b *donav1.EndpointHeartbeat) { b.Service, b.EndpointId = service, id })))
-	header, err := s.Header()
-	fatal(t, err)
-	if len(header.Get("dona-lease-id")) != 1 {
-		_, err := s.CloseAndRecv()
-		t.Fatalf("registered: %v, %v", header, err)
-	}
 	return s
+}
+
+func tryRegistering(t *testing.T, conn *grpc.ClientConn, service, id string) (donav1.ControlPlane_RegisterEndpointClient, error) {
+	s, err := donav1.NewControlPlaneClient(conn).RegisterEndpoint(ctx(t))
+	if err != nil {
+		return nil, err
+	}
+	err = s.Send(endpoint(func(b *donav1.EndpointHeartbeat) { b.Service, b.EndpointId = service, id }))
+	if header, _ := s.Header(); err != nil || len(header.Get("dona-lease-id")) != 1 {
+		_, err := s.CloseAndRecv()
+		return nil, fmt.Errorf("registration has the headers %v: %w", header, err)
+	}
+	return s, nil
 }
 
 // TestConsumersAreIdentities: whom a service is shared with is who watches it by
@@ -454,18 +449,31 @@ func TestNoHandshake(t *testing.T) {
 // until its client is back with a new one.
 func TestExpiry(t *testing.T) {
 	ca := svidtest.NewCA(t, domain)
+	for life := 3 * time.Second; !checkExpiry(t, ca, life); life *= 2 {
+		t.Logf("the certificate expired before the streams were open; retrying with %s", 2*life)
+	}
+}
+
+// checkExpiry returns false if the machine was too slow to open the streams within life.
+func checkExpiry(t *testing.T, ca *svidtest.CA, life time.Duration) bool {
 	e := secured(t, ca)
-	const life = 3 * time.Second
-	begin := time.Now()
-	conn := e.as(mtls(ca.Source("/svc/web", svidtest.Lasting(life))))
-	beats := registering(t, conn, "web", "a")
-	watch, err := donav1.NewControlPlaneClient(conn).WatchConfig(ctx(t), &donav1.WatchConfigRequest{Service: "web"})
+	web := ca.Source("/svc/web", svidtest.Lasting(life))
+	expired := func() bool { return !time.Now().Before(web.Certificates[0].NotAfter) }
+	conn := e.as(mtls(web))
+	beats, err := tryRegistering(t, conn, "web", "a")
+	var watch donav1.ControlPlane_WatchConfigClient
+	if err == nil {
+		watch, err = donav1.NewControlPlaneClient(conn).WatchConfig(ctx(t), &donav1.WatchConfigRequest{Service: "web"})
+	}
+	if expired() {
+		return false
+	}
 	fatal(t, err)
 	for err == nil {
 		_, err = watch.Recv()
 	}
-	if took := time.Since(begin); status.Code(err) != codes.Unauthenticated || took < life-2*time.Second {
-		t.Errorf("after %s the watch ended with %v", took, err)
+	if status.Code(err) != codes.Unauthenticated || !expired() {
+		t.Errorf("the watch ended with %v; the certificate expires at %s", err, web.Certificates[0].NotAfter)
 	}
 	// Streams end concurrently, so closing this one could still deregister it.
 	if err := beats.RecvMsg(new(donav1.RegisterAck)); status.Code(err) != codes.Unauthenticated {
@@ -479,15 +487,18 @@ func TestExpiry(t *testing.T) {
 	}
 	testwait.Until(t, "hung up", func() bool { return e.counted("dona_grpc_connections") == 1 })
 	registering(t, e.as(mtls(ca.Source("/svc/web"))), "web", "a")
+	return true
 }
 
 // changing is an identity whose bundle can be taken away.
 type changing struct {
 	svidtest.Source
 	bundle atomic.Pointer[x509bundle.Bundle]
+	reads  atomic.Int64
 }
 
 func (c *changing) GetX509BundleForTrustDomain(spiffeid.TrustDomain) (*x509bundle.Bundle, error) {
+	c.reads.Add(1)
 	return c.bundle.Load(), nil
 }
 
@@ -510,7 +521,8 @@ func TestReauthorisation(t *testing.T) {
 		both.AddX509Authority(c)
 	}
 	id.bundle.Store(both)
-	time.Sleep(100 * time.Millisecond) // several looks, none of which may end it
+	reads := id.reads.Load()
+	testwait.Until(t, "the connection has passed several checks", func() bool { return id.reads.Load() > reads+5 })
 	registering(t, e.as(mtls(ca.Source("/svc/web"))), "web", "a")
 	if m, err := watch.Recv(); err != nil || len(m.Endpoints) != 1 {
 		t.Fatalf("with both authorities: %v, %v", m, err)

@@ -72,10 +72,11 @@ func newCSRKey(t *testing.T) (*ecdsa.PrivateKey, []byte) {
 func TestBootstrap(t *testing.T) {
 	e := newEdge(t, withIssuer(identity.Options{TTL: time.Hour, MinTTL: time.Minute}))
 	first := e.bootstrap()
+	earliest := time.Now().Unix()
 	token, err := e.admin.CreateToken(ctx(t), &donav1.CreateTokenRequest{Service: "checkout", TtlSeconds: 600})
 	fatal(t, err)
-	if left := time.Until(time.Unix(token.ExpiresUnix, 0)); left < 9*time.Minute || left > 10*time.Minute || token.TokenId == "" || !strings.Contains(token.Token, token.TokenId) {
-		t.Errorf("the token is %v, valid for %s", token.TokenId, left)
+	if created := token.ExpiresUnix - 600; created < earliest || created > time.Now().Unix() || token.TokenId == "" || !strings.Contains(token.Token, token.TokenId) {
+		t.Errorf("the token is %v, valid until %d", token.TokenId, token.ExpiresUnix)
 	}
 	ask := func(change func(*donav1.IssueSvidRequest)) (*donav1.IssueSvidResponse, error) {
 		req := &donav1.IssueSvidRequest{BootstrapToken: token.Token, Service: "checkout", CsrPem: newCSR(t)}

@@ -266,12 +266,10 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 	if d := <-left; d <= 10*time.Second || d > time.Minute {
 		t.Errorf("a reload has %v, want up to a minute", d)
 	}
-	began := time.Now()
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("the reload ends with %v", err)
 	}
-	t.Logf("the reload learned after %v that its caller is gone", time.Since(began))
 	refused(t, "a caller that goes away", <-answer, codes.Canceled, "")
 	for method, rule := range api.Policy {
 		if rule.Cap != 0 && !slices.Contains([]string{

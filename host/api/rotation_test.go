@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/pem"
-	"io"
 	"net"
 	"os"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/hashicorp/go-hclog"
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
@@ -29,77 +29,44 @@ import (
 	sdkidentity "github.com/dodona-project/dodona/sdk/dona/identity"
 )
 
-// way forwards connections to an address while it is open. Shut, it ends those that
-// there are and takes no more, as a host that is away.
-type way struct {
-	t        *testing.T
-	to       string
-	address  string
-	mu       sync.Mutex
-	listener net.Listener
-	open     map[net.Conn]bool
-	work     sync.WaitGroup
+// outageListener simulates an unavailable host without giving up its port.
+type outageListener struct {
+	net.Listener
+	mu    sync.Mutex
+	down  bool
+	conns []net.Conn
 }
 
-func newWay(t *testing.T, to string) *way {
-	t.Helper()
-	g := &way{t: t, to: to, address: "127.0.0.1:0", open: map[net.Conn]bool{}}
-	g.start()
-	t.Cleanup(g.shut)
-	return g
+// serveWithOutages adds a listener to a server until the test ends.
+func serveWithOutages(t *testing.T, server *grpc.Server) *outageListener {
+	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	fatal(t, err)
+	l := &outageListener{Listener: inner}
+	go func() { _ = server.Serve(l) }()
+	t.Cleanup(server.Stop)
+	return l
 }
 
-func (g *way) start() {
-	listener, err := net.Listen("tcp", g.address)
-	fatal(g.t, err)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.listener, g.address = listener, listener.Addr().String()
-	g.work.Go(func() {
-		for {
-			in, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			out, err := net.Dial("tcp", g.to)
-			if err != nil {
-				_ = in.Close()
-				continue
-			}
-			g.mu.Lock()
-			g.open[in], g.open[out] = true, true
-			g.mu.Unlock()
-			for from, to := range map[net.Conn]net.Conn{in: out, out: in} {
-				g.work.Go(func() {
-					_, _ = io.Copy(to, from)
-					_, _ = to.Close(), from.Close()
-				})
-			}
-		}
-	})
+func (l *outageListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conns = append(l.conns, conn); l.down {
+		_ = conn.Close()
+	}
+	return conn, nil
 }
 
-func (g *way) shut() {
-	g.mu.Lock()
-	_ = g.listener.Close()
-	g.mu.Unlock()
-	for begun := time.Now(); ; time.Sleep(time.Millisecond) { // one that was just accepted may come late
-		g.mu.Lock()
-		for c := range g.open {
-			_ = c.Close()
-		}
-		g.mu.Unlock()
-		done := make(chan struct{})
-		go func() { g.work.Wait(); close(done) }()
-		select {
-		case <-done:
-			clear(g.open)
-			return
-		case <-time.After(20 * time.Millisecond):
-			if time.Since(begun) > time.Minute {
-				g.t.Fatal("connections do not end")
-			}
-		}
+// setDown closes the open connections and, while down, each new one.
+func (l *outageListener) setDown(down bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.down = down
+	for _, conn := range l.conns {
+		_ = conn.Close()
 	}
 }
 
@@ -119,10 +86,9 @@ func TestRotationOverMTLS(t *testing.T) {
 	}, grpc.WithTransportCredentials(insecure.NewCredentials())))
 	token, err := e.issuer.CreateToken(t.Context(), "local:dev", identity.TokenRequest{Service: "web", Uses: 2})
 	fatal(t, err)
-	tokens, hosts := newWay(t, e.bootstrapAddress()), newWay(t, e.address)
-	start, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	r, err := sdkidentity.NewRotating(start, sdkidentity.Config{Hosts: hosts.address, Bootstrap: tokens.address, Service: "web",
+	tokens, hosts := serveWithOutages(t, api.NewBootstrap(e.issuer, hclog.NewNullLogger())), serveWithOutages(t, e.server)
+	start := ctx(t)
+	r, err := sdkidentity.NewRotating(start, sdkidentity.Config{Hosts: hosts.Addr().String(), Bootstrap: tokens.Addr().String(), Service: "web",
 		Token: func(context.Context) (string, error) { return token.Text, nil }})
 	fatal(t, err)
 	defer r.Close()
@@ -130,16 +96,14 @@ func TestRotationOverMTLS(t *testing.T) {
 		conn, err := grpc.NewClient(e.address, grpc.WithTransportCredentials(credentials.NewTLS(sdkidentity.ClientTLS(r))))
 		fatal(t, err)
 		defer func() { _ = conn.Close() }()
-		c, cancel := context.WithTimeout(ctx(t), 20*time.Second)
-		defer cancel()
-		s, err := donav1.NewControlPlaneClient(conn).WatchConfig(c, &donav1.WatchConfigRequest{Service: "web", CallerService: "web", ClientId: "c"})
+		s, err := donav1.NewControlPlaneClient(conn).WatchConfig(ctx(t), &donav1.WatchConfigRequest{Service: "web", CallerService: "web", ClientId: "c"})
 		if err != nil {
 			return err
 		}
 		_, err = s.Recv()
 		return err
 	}
-	client, err := dona.Dial(start, hosts.address, dona.WithIdentity(r), dona.WithCaller("web", ""))
+	client, err := dona.Dial(start, hosts.Addr().String(), dona.WithIdentity(r), dona.WithCaller("web", ""))
 	fatal(t, err)
 	defer func() { _ = client.Close() }()
 	fatal(t, client.Service("web").Ready(start))
@@ -157,28 +121,22 @@ func TestRotationOverMTLS(t *testing.T) {
 	}
 	t.Logf("%d calls over 3 rotations", calls)
 
-	tokens.shut()
-	hosts.shut()
+	tokens.setDown(true)
+	hosts.setDown(true)
 	s, _ := r.Current()
-	inside := 0
 	for time.Until(s.Expires()) > ttl/8 {
 		if err := call(); err != nil && time.Until(s.Expires()) > 0 { // the calls go past them
 			t.Fatalf("a call inside its life: %v", err)
 		}
-		inside++
 	}
 	testwait.Until(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
-	tokens.start()
-	hosts.start()
-	back := time.Now()
+	tokens.setDown(false)
+	hosts.setDown(false)
 	testwait.Until(t, "another SVID", func() bool { _, err := r.GetX509SVID(); return err == nil })
-	t.Logf("%d calls while no host was there to renew; another SVID %s after it was back", inside, time.Since(back).Round(time.Millisecond))
 	fatal(t, call())
 
 	// Another identity's SVID is not to be had this way, nor one for a token.
-	conn, err := grpc.NewClient(e.address, grpc.WithTransportCredentials(credentials.NewTLS(sdkidentity.ClientTLS(r))))
-	fatal(t, err)
-	defer func() { _ = conn.Close() }()
+	conn := e.as(credentials.NewTLS(sdkidentity.ClientTLS(r)))
 	for name, tc := range map[string]struct {
 		req  *donav1.IssueSvidRequest
 		code codes.Code

@@ -99,11 +99,9 @@ func TestWorkerOfTheSDK(t *testing.T) {
 	testwait.Until(t, "it is released, and given out again", func() bool { return w.View().Proxy(busy) != nil })
 
 	document := strings.ReplaceAll(poolDocument, "name: all", "name: other")
-	began := time.Now()
 	_, err = f.pools.PublishConfig(ctx(t), &controlplanev1.PublishConfigRequest{Yaml: document})
 	fatal(t, err)
 	testwait.Until(t, "the publication is in force", func() bool { r := route(); return r != nil && r.Name == "other" })
-	t.Logf("a publication is in force after %v", time.Since(began).Round(time.Millisecond))
 
 	for range 1000 {
 		w.Report(worker.Outcome{ProxyID: busy, Routing: "other", Stage: controlplanev1.Outcome_STAGE_TUNNEL, Success: true})
