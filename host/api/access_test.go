@@ -20,6 +20,7 @@ import (
 )
 
 func TestAPITokenLifecycle(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}
@@ -96,6 +97,7 @@ func (s *unreadable) View(ctx context.Context, fn func(store.ReadTx) error) erro
 }
 
 func TestOnlyViewerTokensSurviveAStoreOutage(t *testing.T) {
+	t.Parallel()
 	var st unreadable
 	s := newSite(t, withStore(func(inner store.Store) store.Store { st.Store = inner; return &st }))
 	viewer, admin, unused := s.login(s.newToken("viewer").Token), s.login(s.newToken("admin").Token), s.login(s.newToken("viewer").Token)
@@ -109,6 +111,7 @@ func TestOnlyViewerTokensSurviveAStoreOutage(t *testing.T) {
 }
 
 func TestRESTAccessEndsWithTheCertificate(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}

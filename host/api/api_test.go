@@ -46,6 +46,8 @@ import (
 	"github.com/dodona-project/dodona/host/store/embedded"
 )
 
+// Slow tests run in parallel, except those that measure the memory, goroutines or file
+// descriptors of the process.
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // edge is the whole host but for its plugins, behind a real listener.

@@ -94,6 +94,7 @@ func endpoints(n int) func(*donav1.ConfigSnapshot) bool {
 }
 
 func TestEndpointLife(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t)
 	w := e.watch(&donav1.WatchConfigRequest{Service: "web"})
 	next(t, w, func(f *donav1.ConfigSnapshot) bool { return f.Version == 0 && len(f.Endpoints) == 0 })
@@ -534,6 +535,7 @@ func (f faulty) Update(c context.Context, d store.Durability, fn func(store.Tx) 
 // TestStoreAway: control actions are refused in time and say why, while streams
 // and heartbeats go on; when the store is back, so are they.
 func TestStoreAway(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}

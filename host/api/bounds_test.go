@@ -88,6 +88,7 @@ func TestStreamsAtOnce(t *testing.T) {
 // TestStreamDuration: streams of workers and checkers end after their time, whatever
 // they do, the session goes on, and the next stream is opened as the first was.
 func TestStreamDuration(t *testing.T) {
+	t.Parallel()
 	const lasts = 300 * time.Millisecond
 	f := newFleet(t, bounded(api.Bounds{StreamDuration: lasts}))
 	f.createServices("web")
@@ -127,6 +128,7 @@ func TestStreamDuration(t *testing.T) {
 // TestWorkerOutlivesItsStreams: a worker whose streams end again and again keeps its
 // session and its snapshot.
 func TestWorkerOutlivesItsStreams(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, bounded(api.Bounds{StreamDuration: 400 * time.Millisecond}))
 	f.available(2)
 	w := f.supervised(worker.Config{WorkerID: "w1", MaxConnections: 100})
@@ -141,6 +143,7 @@ func TestWorkerOutlivesItsStreams(t *testing.T) {
 // TestClaimBound: a checker is given as many tasks as the host allows, whatever it asks
 // for and however often it connects.
 func TestClaimBound(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t, withBounds(0, 3))
 	e.checked(8)
 	granted, err := e.checker().RegisterChecker(ctx(t), checkerOf(func(r *controlplanev1.RegisterCheckerRequest) { r.MaxInFlight = 200 }))

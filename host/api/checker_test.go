@@ -79,6 +79,7 @@ func (e *edge) observe(observations ...*controlplanev1.HealthObservation) []*con
 // TestChecker: a checker outside registers, is given tasks within its window, more as
 // it reports, and what it reports shows in the status.
 func TestChecker(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t)
 	c, cancel := context.WithCancel(ctx(t))
 	defer cancel()
@@ -174,6 +175,7 @@ func TestChecker(t *testing.T) {
 // TestObservations: what is refused is refused alone, says why, and changes nothing;
 // the same report again is accepted and counts once.
 func TestObservations(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t)
 	_, err := e.checker().ReportObservations(ctx(t), &controlplanev1.ReportObservationsRequest{CheckerId: "c1", Observations: []*controlplanev1.HealthObservation{{TaskId: "service/web/a"}}})
 	refused(t, "not registered", err, codes.FailedPrecondition, "")

@@ -79,6 +79,7 @@ func TestApplyReadsGeneratedAndHandWrittenFiles(t *testing.T) {
 
 // Every value of a complete file is replaced by one of each other shape.
 func TestApplySurvivesWrongTypes(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}

@@ -233,6 +233,7 @@ func TestApplyIsAtomic(t *testing.T) {
 }
 
 func TestApplyReplacesAThousandFlags(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}
@@ -320,6 +321,7 @@ func TestApplyRollouts(t *testing.T) {
 }
 
 func TestApplyGrantsNoExtraPermissions(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withHeartbeat(time.Hour), serving(func(o *api.Options) {
 		o.ControlPlane.RedactConfig = func(_ plugins.ID, c *structpb.Struct) *structpb.Struct {
 			if c = proto.CloneOf(c); c.Fields["password"] != nil {

@@ -63,6 +63,7 @@ func (k *keyLog) leftOfWeb(t *testing.T) (left []string) {
 }
 
 func TestDelete(t *testing.T) {
+	t.Parallel()
 	onBothStores(t, func(t *testing.T, st store.Store) { testDelete(t, &keyLog{Store: st}) })
 }
 

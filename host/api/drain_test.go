@@ -85,6 +85,7 @@ func TestDrainStatus(t *testing.T) {
 }
 
 func TestDrainSkipsSilentWatchersAndDeadHosts(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}
@@ -105,6 +106,7 @@ func TestDrainSkipsSilentWatchersAndDeadHosts(t *testing.T) {
 // The servers close their connections abruptly and a POST is not retried, so only the
 // drain protects the requests.
 func TestRollingRestartLosesNoRequests(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}

@@ -30,6 +30,7 @@ func sized(n int) *structpb.Struct {
 // TestEachLimit: every limit of a request that is a number, taken at n and refused
 // at n+1 with the field by name.
 func TestEachLimit(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t, withHeartbeat(time.Hour))
 	e.variant("web", "v1")
 	c := ctx(t)

@@ -24,6 +24,7 @@ import (
 func TestUnknownEnums(t *testing.T) { unknownEnums(t, newFleet(t)) }
 
 func TestUnknownEnumsOverRedis(t *testing.T) {
+	t.Parallel()
 	unknownEnums(t, newFleet(t, onStore(overRedis(t))))
 }
 

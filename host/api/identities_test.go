@@ -448,6 +448,7 @@ func TestNoHandshake(t *testing.T) {
 // TestExpiry: a connection ends with its certificate, and what it registered lasts
 // until its client is back with a new one.
 func TestExpiry(t *testing.T) {
+	t.Parallel()
 	ca := svidtest.NewCA(t, domain)
 	for life := 3 * time.Second; !checkExpiry(t, ca, life); life *= 2 {
 		t.Logf("the certificate expired before the streams were open; retrying with %s", 2*life)
@@ -595,6 +596,7 @@ func TestCaps(t *testing.T) {
 
 // TestShedding: what goes on at which part of the memory limit.
 func TestShedding(t *testing.T) {
+	t.Parallel()
 	var percent atomic.Uint64
 	e := newEdge(t, serving(func(o *api.Options) {
 		o.Memory = func() (uint64, uint64) { return percent.Load(), 100 }

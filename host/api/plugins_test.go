@@ -288,6 +288,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 
 // TestNoReloadWithoutAudit: with a store that takes no entry nothing is done.
 func TestNoReloadWithoutAudit(t *testing.T) {
+	t.Parallel()
 	var fault atomic.Pointer[error]
 	e := newEdge(t, withStore(func(s store.Store) store.Store { return faulty{s, &fault} }))
 	blocked := error(nil)

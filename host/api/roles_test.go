@@ -49,6 +49,7 @@ func (u *user) transports() map[string]func(method, body string) error {
 // TestAuthorizationMatrix calls every RPC with every credential on every transport. The
 // expected permissions are listed here, independently of api.Policy.
 func TestAuthorizationMatrix(t *testing.T) {
+	t.Parallel()
 	const (
 		anyone   = "Check Watch List GetCaller "
 		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
@@ -241,6 +242,7 @@ func TestInvalidRolesFile(t *testing.T) {
 }
 
 func TestRevokedCertificateOnEveryTransport(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.createServices("web")
 	u := s.login("/admin/bob")

@@ -76,6 +76,7 @@ const rotationTTL = 4 * time.Second
 // itself, and makes calls all the while, each on a new connection. A host that is away
 // for longer than the SVID lives is no dead end.
 func TestRotationOverMTLS(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}

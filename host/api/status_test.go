@@ -19,6 +19,7 @@ import (
 // TestStatusStream: a status comes at once, then whenever it changed and only then;
 // a service that is gone, and a host that stops, end it with a reason.
 func TestStatusStream(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t)
 	h := e.register(endpoint(nil))
 	s, err := e.client.WatchStatus(ctx(t), &donav1.GetStatusRequest{Service: "web"})
@@ -64,6 +65,7 @@ func TestStatusStream(t *testing.T) {
 // TestStatusReaderIsCut: a client that stops reading its statuses is cut off, and
 // keeps nobody else.
 func TestStatusReaderIsCut(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t, withSends(3*time.Second))
 	e.register(endpoint(nil))
 	big := targeting(func(r *donav1.TargetingRule) {

@@ -104,6 +104,7 @@ func (e *edge) fails(service string) {
 // TestVerbs is the table of each state of a rollout and each thing an operator can
 // ask: where it leads, what the chain says, and that a refusal changes nothing.
 func TestVerbs(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t, withHeartbeat(time.Hour)) // nobody sends one
 	must := func(service string, action donav1.ControlRolloutRequest_Action) {
 		t.Helper()

@@ -147,6 +147,7 @@ func TestUnknownFields(t *testing.T) {
 // TestWireSizes: a message is as long as it is on the wire, whatever of it is
 // known, compressed or not.
 func TestWireSizes(t *testing.T) {
+	t.Parallel()
 	e := newEdge(t)
 	// padded is a message of exactly so many bytes, most of them in an unknown field.
 	padded := func(m proto.Message, bytes int) []byte {

@@ -14,6 +14,7 @@ import (
 // TestWorkerSDK has two workers of the SDK share proxies of a host, and one of them
 // leave while it still uses one.
 func TestWorkerSDK(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t)
 	ids := f.available(6)
 	one := f.supervised(worker.Config{WorkerID: "one", Zone: "one", MaxConnections: 100})

@@ -38,6 +38,7 @@ func (f *fleet) supervised(config worker.Config) *worker.Worker {
 // is given proxies, picks, drains, follows a publication, reports outcomes, and takes its
 // session back.
 func TestWorkerOfTheSDK(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long test")
 	}
