@@ -198,6 +198,10 @@ func TestWireSizes(t *testing.T) {
 		_ = s.CloseSend()
 		refused(t, tc.method+" of a byte more", s.RecvMsg(&donav1.Empty{}), codes.ResourceExhausted, "")
 	}
+	for bytes, want := range map[int]codes.Code{64 << 10: codes.FailedPrecondition, 64<<10 + 1: codes.ResourceExhausted} {
+		err := e.conn.Invoke(ctx(t), donav1.Identity_IssueSvid_FullMethodName, padded(&donav1.IssueSvidRequest{}, bytes), &donav1.Empty{}, grpc.ForceCodecV2(raw{}))
+		refused(t, fmt.Sprintf("IssueSvid of %d bytes, from a caller without an SVID", bytes), err, want, "")
+	}
 }
 
 // stuck is a store whose hard updates wait for their caller's end while it is told

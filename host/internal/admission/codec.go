@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/rpcstatus"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // requestCodec decodes gRPC requests. It discards unknown fields, so that they are never
@@ -39,7 +40,8 @@ func (c requestCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	} else {
 		r.err = c.CodecV2.Unmarshal(data, v)
 	}
-	if r.err != nil || r.bytes > SmallMessage { // smaller messages are not checked against their rule
+	_, lowerLimit := v.(*donav1.IssueSvidRequest) // the only gRPC request with a limit below SmallMessage
+	if r.err != nil || r.bytes > SmallMessage || lowerLimit && r.bytes > IdentityMessage {
 		c.results.Store(v, r)
 	}
 	return nil
