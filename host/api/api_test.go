@@ -317,21 +317,7 @@ func (e *edge) written() (revision uint64) {
 }
 
 // ended counts the calls of a method that are over.
-func (e *edge) ended(method string) (n float64) {
-	e.t.Helper()
-	families, err := e.metrics.Gather()
-	fatal(e.t, err)
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			for _, l := range m.GetLabel() {
-				if f.GetName() == "dona_rpc_total" && l.GetName() == "method" && l.GetValue() == method {
-					n += m.GetCounter().GetValue()
-				}
-			}
-		}
-	}
-	return n
-}
+func (e *edge) ended(method string) float64 { return e.countedFor("dona_rpc_total", method) }
 
 // refused demands an answer as every refusal has to be.
 func refused(t *testing.T, name string, err error, code codes.Code, field string) {

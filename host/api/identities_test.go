@@ -69,13 +69,20 @@ func (e *edge) as(creds credentials.TransportCredentials) *grpc.ClientConn {
 }
 
 // counted is a metric's value; of a vector, that of all labels together.
-func (e *edge) counted(name string) (n float64) {
+func (e *edge) counted(name string) float64 { return e.countedFor(name, "") }
+
+// countedFor sums the series with a method label, or all series if method is empty.
+func (e *edge) countedFor(name, method string) (n float64) {
 	e.t.Helper()
 	families, err := e.metrics.Gather()
 	fatal(e.t, err)
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
-			if f.GetName() == name {
+			matches := method == ""
+			for _, l := range m.GetLabel() {
+				matches = matches || l.GetName() == "method" && l.GetValue() == method
+			}
+			if f.GetName() == name && matches {
 				n += m.GetCounter().GetValue() + m.GetGauge().GetValue()
 			}
 		}
