@@ -1,6 +1,6 @@
-// Package limits holds every limit and name grammar of the public interface,
-// in one place: the numbers that requests, reports and plugins' answers are
-// checked against. It does no I/O and imports nothing of Dodona.
+// Package limits defines the limits and name syntax of the public interface, and the
+// settings of a rollout. The host and the other programs validate requests, reports and
+// plugin responses against it. It does no I/O and imports only the protocol messages.
 package limits
 
 import (

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -16,12 +17,14 @@ const (
 	controlShare       = 50 * perPercent
 )
 
-const (
-	defaultPercentile      = 95
-	defaultDeadlineSeconds = 600
-	defaultHangSeconds     = 30
-	defaultMaxCrashes      = 1
-)
+// defaults has the values that apply to the unset fields of a request.
+var defaults = func() *donav1.StartRolloutRequest {
+	r := &donav1.StartRolloutRequest{}
+	for _, s := range limits.RolloutSettings(r) {
+		s.SetDefault()
+	}
+	return r
+}()
 
 // Plan is what an operator asked for. It never changes while a rollout lives.
 type Plan struct {
@@ -50,19 +53,21 @@ func (p Plan) duration(step int) time.Duration {
 
 func (p Plan) compares() bool { return p.spec.GetCompareStable() }
 
-func (p Plan) percentile() float64 { return cmp.Or(p.spec.GetLatencyPercentile(), defaultPercentile) }
+func (p Plan) percentile() float64 {
+	return cmp.Or(p.spec.GetLatencyPercentile(), defaults.LatencyPercentile)
+}
 
 func (p Plan) deadline() time.Duration {
-	return seconds(cmp.Or(p.spec.GetProgressDeadlineSeconds(), defaultDeadlineSeconds))
+	return seconds(cmp.Or(p.spec.GetProgressDeadlineSeconds(), defaults.ProgressDeadlineSeconds))
 }
 
 func (p Plan) hangAfter() time.Duration {
-	return seconds(cmp.Or(p.spec.GetHangSeconds(), defaultHangSeconds))
+	return seconds(cmp.Or(p.spec.GetHangSeconds(), defaults.HangSeconds))
 }
 
 func (p Plan) maxCrashes() uint32 {
 	if p.spec == nil || p.spec.MaxCrashes == nil {
-		return defaultMaxCrashes
+		return defaults.GetMaxCrashes()
 	}
 	return p.spec.GetMaxCrashes()
 }

@@ -44,11 +44,11 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 	if p := req.GetMaxErrorPercent(); p > 100 {
 		return refusal.Field("max_error_percent", "must be between 0 and 100, got %d", p)
 	}
-	if err := checkGates(req); err != nil {
-		return err
-	}
 	if n := req.GetMinRequests(); n > limits.MaxMinRequests {
 		return refusal.Field("min_requests", "is %d: the limit is %d", n, limits.MaxMinRequests)
+	}
+	if err := checkGates(req); err != nil {
+		return err
 	}
 	if n := len(req.GetAnalysis()); n > limits.AnalysisQueries {
 		return refusal.Field("analysis", "has %d queries: the limit is %d", n, limits.AnalysisQueries)

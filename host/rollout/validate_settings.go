@@ -10,12 +10,8 @@ import (
 )
 
 const (
-	maxStatuses     = 32
 	maxShares       = 16
-	maxCrashLimit   = 50
 	maxFailureLimit = 10_000
-	maxLatencyMS    = 3_600_000
-	maxLatencyRatio = 1000
 )
 
 type upperBound struct {
@@ -57,24 +53,45 @@ func checkSchedule(req *donav1.StartRolloutRequest) error {
 	return nil
 }
 
+// checkLimits validates a setting against its Min and Max.
+func checkLimits(s limits.RolloutSetting) error {
+	if s.Max == 0 {
+		return nil
+	}
+	switch p := s.Value.(type) {
+	case *uint32:
+		return checkAtMost(upperBound{s.Field, *p, uint32(s.Max)})
+	case **uint32:
+		if *p != nil {
+			return checkAtMost(upperBound{s.Field, **p, uint32(s.Max)})
+		}
+	case *float64:
+		switch v := *p; {
+		case v == 0: // unset
+		case s.Field == "max_latency_ratio" && !(v > s.Min && v <= s.Max):
+			return refusal.Field(s.Field, "must be greater than %g and at most %g, got %g", s.Min, s.Max, v)
+		case !(v >= s.Min && v <= s.Max):
+			return refusal.Field(s.Field, "must be between %g and %g, got %g", s.Min, s.Max, v)
+		}
+	case *[]string:
+		if len(*p) > int(s.Max) {
+			return refusal.Field(s.Field, "must have at most %g entries, got %d", s.Max, len(*p))
+		}
+	}
+	return nil
+}
+
 // checkGates validates the settings of the built-in checks.
 func checkGates(req *donav1.StartRolloutRequest) error {
-	if err := checkAtMost(
-		upperBound{"max_error_fraction", req.GetMaxErrorFraction(), min(perPercent-1, fullShare-req.GetMaxErrorPercent()*perPercent)},
-		upperBound{"max_latency_ms", req.GetMaxLatencyMs(), maxLatencyMS},
-		upperBound{"progress_deadline_seconds", req.GetProgressDeadlineSeconds(), 7 * limits.MaxStepSeconds},
-		upperBound{"hang_seconds", req.GetHangSeconds(), limits.MaxStepSeconds},
-		upperBound{"max_crashes", req.GetMaxCrashes(), maxCrashLimit},
-	); err != nil {
+	if err := checkAtMost(upperBound{"max_error_fraction", req.GetMaxErrorFraction(), min(perPercent-1, fullShare-req.GetMaxErrorPercent()*perPercent)}); err != nil {
 		return err
 	}
-	ratio, percentile := req.GetMaxLatencyRatio(), req.GetLatencyPercentile()
-	switch {
-	case ratio != 0 && !(ratio > 1 && ratio <= maxLatencyRatio):
-		return refusal.Field("max_latency_ratio", "must be greater than 1 and at most %d, got %g", maxLatencyRatio, ratio)
-	case percentile != 0 && !(percentile >= 50 && percentile <= 99.9):
-		return refusal.Field("latency_percentile", "must be between 50 and 99.9, got %g", percentile)
-	case percentile != 0 && ratio == 0 && req.GetMaxLatencyMs() == 0:
+	for _, s := range limits.RolloutSettings(req) {
+		if err := checkLimits(s); err != nil {
+			return err
+		}
+	}
+	if req.GetLatencyPercentile() != 0 && req.GetMaxLatencyRatio() == 0 && req.GetMaxLatencyMs() == 0 {
 		return refusal.Field("latency_percentile", "has no effect without max_latency_ms or max_latency_ratio")
 	}
 	if err := checkStatuses("success_statuses", req.GetSuccessStatuses(), nil); err != nil {
@@ -84,9 +101,6 @@ func checkGates(req *donav1.StartRolloutRequest) error {
 }
 
 func checkStatuses(field string, statuses []string, overridden []limits.StatusRange) error {
-	if len(statuses) > maxStatuses {
-		return refusal.Field(field, "must have at most %d entries, got %d", maxStatuses, len(statuses))
-	}
 	for i, text := range statuses {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		r, ok := limits.ParseStatus(text)

@@ -182,8 +182,14 @@ var fileTerms = strings.NewReplacer("max_latency_ms", "max_latency", "max_error_
 var renamed = map[string]string{
 	"rule": "", "targeting": "match", "prerequisites": "require", "default_variant": "default", "rollout_variant": "variant",
 	"strategy": "plugin", "strategy_config": "config", "probe": "plugin", "probe_config": "config", "hold_new_variants": "",
-	"schedule": "steps", "basis_points": "percent", "interval_seconds": "interval", "initial_delay_seconds": "initial_delay",
+	"basis_points": "percent", "interval_seconds": "interval", "initial_delay_seconds": "initial_delay",
 	"no_max_value": "", "canary_variant": "", "stable_variant": "the stable variant",
+}
+
+func init() {
+	for _, s := range limits.RolloutSettings(&donav1.StartRolloutRequest{}) {
+		renamed[s.Field] = s.Key
+	}
 }
 
 // fileKeys converts a field path such as rule.targeting[2].values.

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -15,79 +16,109 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-const (
-	day         = 24 * time.Hour
-	maxStatuses = 32
-)
-
-const (
-	thresholdGate int32 = iota
-	sequentialGate
-)
+const maxStep = limits.MaxStepSeconds * time.Second
 
 // defaultTemplate has the defaults of dona rollout start, except that it reshuffles.
 func defaultTemplate() *donav1.StartRolloutRequest {
-	return &donav1.StartRolloutRequest{
-		Schedule:    []*donav1.RolloutStep{{BasisPoints: 500}, {BasisPoints: 2500}, {BasisPoints: 5000}, {BasisPoints: 10_000}},
-		StepSeconds: 30, MaxErrorPercent: 5, MinRequests: 20, Reshuffle: true,
+	r := &donav1.StartRolloutRequest{Reshuffle: true}
+	for _, s := range limits.RolloutSettings(r) {
+		if s.ClientDefault {
+			s.SetDefault()
+		}
 	}
+	return r
 }
-
-func sequentialQuery() *donav1.AnalysisQuery {
-	return &donav1.AnalysisQuery{Name: "error rate", Provider: "sequential", NoMaxValue: true}
-}
-
-func isSequential(q *donav1.AnalysisQuery) bool { return q.GetProvider() == "sequential" }
 
 func templateCodec(r *donav1.StartRolloutRequest) codec {
 	if r.StepSeconds == 0 { // a new template, about to be read
 		proto.Merge(r, defaultTemplate())
 	}
-	gate, queries, maxError := thresholdGate, r.Analysis, 100*r.MaxErrorPercent+r.MaxErrorFraction
-	if i := slices.IndexFunc(queries, isSequential); i >= 0 && i == len(queries)-1 && proto.Equal(queries[i], sequentialQuery()) {
-		gate, queries = sequentialGate, queries[:i]
-	}
-	// rollout.CheckPlan stops at its first error, so each part is also checked alone.
-	alone := func(c codec, copyPart func(*donav1.StartRolloutRequest)) codec {
-		return c.then(func(v strict.Value) { checkPart(v, copyPart) })
-	}
-	type request = donav1.StartRolloutRequest
-	return object([]field{
-		{"steps", alone(messages(&r.Schedule, limits.RolloutSteps, stepCodec), func(t *request) { t.Schedule = r.Schedule }), "Increasing canary percentages that end at 100. Default: 5, 25, 50, 100."},
-		{"step", duration(&r.StepSeconds, time.Second, day), "Duration of each step. Default: 30s."},
-		{"gate", enum(&gate, "threshold", "sequential"), "Error rate test. Default: threshold; sequential is recommended."},
-		{"max_error", percentage(&maxError).with(explicit | notNull), "Error rate limit in percent. Default: 5."},
-		{"min_requests", alone(count(&r.MinRequests), func(t *request) { t.MinRequests = r.MinRequests }).with(explicit), "Canary requests required in each step. Default: 20."},
-		{"max_latency", duration(&r.MaxLatencyMs, time.Millisecond, time.Hour).with(notNull), "Latency limit at latency_percentile."},
-		{"max_latency_ratio", alone(number(&r.MaxLatencyRatio), func(t *request) { t.MaxLatencyRatio = r.MaxLatencyRatio }).with(notNull), "Latency limit as a multiple of stable's."},
-		{"latency_percentile", alone(number(&r.LatencyPercentile), func(t *request) { t.MaxLatencyMs, t.LatencyPercentile = 1, r.LatencyPercentile }), "50 to 99.9. Default: 95."},
-		{"compare_stable", boolean(&r.CompareStable), "Roll back over a limit only if the canary is also worse than stable."},
-		{"failure_statuses", alone(set(&r.FailureStatuses, maxStatuses, nil), func(t *request) { t.FailureStatuses = r.FailureStatuses }), "Also count these as failures: 404, 4xx, 400-403, NOT_FOUND."},
-		{"success_statuses", alone(set(&r.SuccessStatuses, maxStatuses, nil), func(t *request) { t.SuccessStatuses = r.SuccessStatuses }), "Never count these as failures."},
-		{"max_crashes", alone(optional(&r.MaxCrashes, count), func(t *request) { t.MaxCrashes = r.MaxCrashes }), "Canary crashes tolerated. Default: 1."},
-		{"hang_after", duration(&r.HangSeconds, time.Second, day), "A call without a response counts as hung after this time. Default: 30s."},
-		{"progress_deadline", duration(&r.ProgressDeadlineSeconds, time.Second, 7*day), "Time without progress before an alarm. Default: 10m."},
-		{"abort_on_deadline", boolean(&r.AbortOnDeadline), "Abort the rollout at the progress deadline."},
-		{"reshuffle", boolean(&r.Reshuffle).with(explicit), "Choose a different cohort of users for each rollout. Default: true."},
-		{"analysis", messages(&queries, limits.AnalysisQueries, queryCodec), "Additional checks."},
-	}).then(func(v strict.Value) {
-		r.Analysis, r.MaxErrorPercent, r.MaxErrorFraction = queries, maxError/100, maxError%100
-		switch listed := slices.ContainsFunc(queries, isSequential); {
-		case listed && gate == thresholdGate && has(v, "gate"):
-			locate(v, "gate").Refuse("cannot be threshold with a check of the sequential provider, which replaces it")
-		case listed || gate == thresholdGate:
-		case maxError == 0 || maxError > 9900:
-			locate(v, "max_error").Refuse("must be between 0.01%% and 99%% with the sequential gate")
+	var gates []string
+	var gate int32
+	var fields []field
+	queries, maxError := r.Analysis, 100*r.MaxErrorPercent+r.MaxErrorFraction
+	for i, s := range limits.RolloutSettings(r) {
+		var c codec
+		switch s.Key {
+		case "gate":
+			gates = s.Choices
+			gate, queries = splitGate(queries, gates)
+			c = enum(&gate, gates...)
+		case "max_error":
+			c = percentage(&maxError)
 		default:
-			r.Analysis = append(r.Analysis, sequentialQuery())
+			c = settingCodec(s, i)
+		}
+		if s.ClientDefault || s.Key == "reshuffle" {
+			c = c.with(explicit)
+		}
+		if s.Safeguard {
+			c = c.with(notNull)
+		}
+		fields = append(fields, field{s.Key, c, strings.Replace(s.Description, "%s", strings.ReplaceAll(s.Default, ",", ", "), 1)})
+	}
+	fields = append(fields, field{"analysis", messages(&queries, limits.AnalysisQueries, queryCodec), "Additional checks."})
+	return object(fields).then(func(v strict.Value) {
+		r.Analysis, r.MaxErrorPercent, r.MaxErrorFraction = queries, maxError/100, maxError%100
+		var name string
+		if has(v, "gate") {
+			name = gates[gate]
+		}
+		if _, ok := limits.SelectGate(r, name); !ok {
+			locate(v, "gate").Refuse("cannot be threshold with a check of the sequential provider, which replaces it")
+		} else if len(r.Analysis) > len(queries) && (maxError == 0 || maxError > 9900) {
+			locate(v, "max_error").Refuse("must be between 0.01%% and 99%% with the sequential gate")
+			r.Analysis = queries // or CheckPlan would report it again
 		}
 		reject(v, rollout.CheckPlan(r))
+	})
+}
+
+// splitGate reverses limits.SelectGate. It returns the gate's index and the other checks.
+func splitGate(queries []*donav1.AnalysisQuery, gates []string) (int32, []*donav1.AnalysisQuery) {
+	others := slices.Clip(queries[:max(len(queries)-1, 0)])
+	for i, gate := range gates {
+		r := &donav1.StartRolloutRequest{Analysis: others}
+		if limits.SelectGate(r, gate); proto.Equal(r, &donav1.StartRolloutRequest{Analysis: queries}) {
+			return int32(i), others
+		}
+	}
+	return 0, queries
+}
+
+// settingCodec binds the setting at an index of limits.RolloutSettings.
+func settingCodec(s limits.RolloutSetting, index int) codec {
+	integer := count
+	if s.Unit != 0 {
+		integer = func(p *uint32) codec { return duration(p, s.Unit, time.Duration(s.Max)*s.Unit) }
+	}
+	var c codec
+	switch p := s.Value.(type) {
+	case *bool:
+		return boolean(p)
+	case *uint32:
+		c = integer(p)
+	case **uint32:
+		c = optional(p, integer)
+	case *float64:
+		c = number(p)
+	case *[]string:
+		c = set(p, int(s.Max), nil)
+	case *[]*donav1.RolloutStep:
+		c = messages(p, int(s.Max), stepCodec)
+	}
+	// rollout.CheckPlan stops at its first error, so each setting is also checked alone.
+	return c.then(func(v strict.Value) {
+		checkPart(v, func(t *donav1.StartRolloutRequest) {
+			reflect.ValueOf(limits.RolloutSettings(t)[index].Value).Elem().Set(reflect.ValueOf(s.Value).Elem())
+		})
 	})
 }
 
 // checkPart validates the part of a template at v within an otherwise valid template.
 func checkPart(v strict.Value, copyPart func(*donav1.StartRolloutRequest)) {
 	t := defaultTemplate()
+	t.MaxLatencyMs = 1 // latency_percentile requires a latency limit
 	copyPart(t)
 	var invalid *refusal.Error
 	if errors.As(rollout.CheckPlan(t), &invalid) {
@@ -100,7 +131,7 @@ func stepCodec(s *donav1.RolloutStep) codec {
 	share := percentage(&s.BasisPoints)
 	return object([]field{
 		{"percent", share.with(required), "The canary's share of the traffic."},
-		{"duration", duration(&s.Seconds, time.Second, day), "Default: the template's step."},
+		{"duration", duration(&s.Seconds, time.Second, maxStep), "Default: the template's step."},
 		{"approve", boolean(&s.Approval).with(notNull), "Wait for dona rollout approve after this step."},
 	}).orScalar(share, s.Seconds == 0 && !s.Approval)
 }
@@ -118,7 +149,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"max", upper.with(notNull), "Upper bound of the result."},
 		{"timeout", duration(&q.TimeoutMs, time.Millisecond, limits.MaxQueryTimeoutMS*time.Millisecond), "Timeout of one measurement. Default: 3s."},
 		{"interval", duration(&q.IntervalSeconds, time.Second, limits.MaxQueryIntervalSeconds*time.Second), "Time between measurements. Default: 1s."},
-		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, day), "Time before the first measurement."},
+		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time before the first measurement."},
 		{"failure_limit", count(&q.FailureLimit), "Breaching measurements tolerated per step."},
 		{"skip_steps", count(&q.SkipSteps), "Leading steps in which the check does not apply."},
 	}).then(func(v strict.Value) {

@@ -3,27 +3,19 @@ package cliapp
 import (
 	"regexp"
 	"strings"
+
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// flagOfField maps request fields to the flags that set them. An index is "[]".
+// flagOfField maps request fields to the flags that set them. An index is "[]". init adds the
+// rollout settings.
 var flagOfField = map[string]string{
 	"canary_variant":                   "canary",
 	"stable_variant":                   "stable",
 	"steps[]":                          "steps",
-	"schedule":                         "steps",
 	"schedule[].basis_points":          "steps",
 	"schedule[].seconds":               "steps",
-	"step_seconds":                     "step",
-	"min_requests":                     "min-requests",
-	"max_error_percent":                "max-error",
-	"max_latency_ms":                   "max-latency",
-	"max_latency_ratio":                "max-latency-ratio",
-	"latency_percentile":               "latency-percentile",
-	"failure_statuses[]":               "failure-status",
-	"success_statuses[]":               "success-status",
-	"max_crashes":                      "max-crashes",
-	"hang_seconds":                     "hang-after",
-	"progress_deadline_seconds":        "progress-deadline",
 	"hold_new_variants":                "hold-new-variants",
 	"analysis[].min_value":             "min",
 	"analysis[].max_value":             "max",
@@ -31,6 +23,16 @@ var flagOfField = map[string]string{
 	"analysis[].initial_delay_seconds": "initial-delay",
 	"analysis[].failure_limit":         "failure-limit",
 	"analysis[].skip_steps":            "skip-steps",
+}
+
+func init() {
+	for _, s := range limits.RolloutSettings(&donav1.StartRolloutRequest{}) {
+		if _, list := s.Value.(*[]string); list {
+			flagOfField[s.Field+"[]"] = s.Flag
+		} else if s.Field != "" {
+			flagOfField[s.Field] = s.Flag
+		}
+	}
 }
 
 var fieldIndex = regexp.MustCompile(`\[\d+\]`)

@@ -19,10 +19,7 @@ import (
 // startFlags are the flags of dona rollout start.
 type startFlags struct {
 	canary, stable   string
-	steps            string
-	step             time.Duration
-	gates            gateFlags
-	minRequests      uint32
+	settings         settingFlags
 	queries          queryFlags
 	supersede, retry bool
 	watch            bool
@@ -71,10 +68,7 @@ dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
 // add adds the flags that rollouts and canary deployments share.
 func (f *startFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.stable, "stable", "", "the variant that currently serves")
-	fl.StringVar(&f.steps, "steps", "5,25,50,100", "increasing canary percentages that end at 100, each as PERCENT[:DURATION][:approve]")
-	fl.DurationVar(&f.step, "step", 30*time.Second, "default step duration, in whole seconds")
-	f.gates.add(fl)
-	fl.Uint32Var(&f.minRequests, "min-requests", 20, "canary requests required in each step")
+	f.settings.add(fl)
 	fl.BoolVar(&f.supersede, "supersede", false, "replace the rollout in progress")
 	fl.BoolVar(&f.retry, "retry", false, "allow a canary that was rolled back before; lifts its quarantine")
 	f.queries.add(fl)
@@ -97,22 +91,11 @@ func (f *startFlags) plan(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	if err := limits.Name(f.stable); err != nil {
 		return nil, cliapp.Usagef("--stable %v", err)
 	}
-	steps, err := parseSteps(f.steps)
+	request, err := f.settings.parse(a, &f.queries)
 	if err != nil {
 		return nil, err
 	}
-	request := &donav1.StartRolloutRequest{
-		StableVariant: f.stable, Schedule: steps, MinRequests: f.minRequests, Supersede: f.supersede, Retry: f.retry,
-	}
-	if request.StepSeconds, err = cliapp.WholeUnits(f.step, time.Second); err != nil {
-		return nil, cliapp.Usagef("--step %v", err)
-	}
-	if request.Analysis, err = f.queries.parse(a); err != nil {
-		return nil, err
-	}
-	if err := f.gates.apply(request, a.Stderr); err != nil {
-		return nil, err
-	}
+	request.StableVariant, request.Supersede, request.Retry = f.stable, f.supersede, f.retry
 	return withPlainSteps(request), nil
 }
 

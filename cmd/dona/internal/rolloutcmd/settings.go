@@ -1,0 +1,117 @@
+package rolloutcmd
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// settingFlags are the flags of limits.RolloutSettings.
+type settingFlags struct {
+	set    *pflag.FlagSet
+	values map[string]any // by flag name: a pointer to the parsed value
+}
+
+func (f *settingFlags) add(fl *pflag.FlagSet) {
+	f.set, f.values = fl, map[string]any{}
+	for _, s := range limits.RolloutSettings(&donav1.StartRolloutRequest{}) {
+		f.values[s.Flag] = defineFlag(fl, s)
+		if flag := fl.Lookup(s.Flag); s.Default != "" {
+			if err := flag.Value.Set(s.Default); err != nil {
+				panic(err)
+			}
+			flag.DefValue = flag.Value.String()
+		}
+	}
+}
+
+func defineFlag(fl *pflag.FlagSet, s limits.RolloutSetting) any {
+	switch s.Value.(type) {
+	case *bool:
+		return fl.Bool(s.Flag, false, s.Usage)
+	case *float64:
+		return fl.Float64(s.Flag, 0, s.Usage)
+	case *[]string:
+		return fl.StringSlice(s.Flag, nil, s.Usage)
+	case *uint32, **uint32:
+		if s.Unit != 0 {
+			return fl.Duration(s.Flag, 0, s.Usage)
+		} else if s.Key != "max_error" {
+			return fl.Uint32(s.Flag, 0, s.Usage)
+		}
+	}
+	return fl.String(s.Flag, "", s.Usage) // parse reads it
+}
+
+// store copies the value of a flag to the field of its setting.
+func store(s limits.RolloutSetting, value any) error {
+	switch v := value.(type) {
+	case *time.Duration:
+		n, err := cliapp.WholeUnits(*v, s.Unit)
+		if err != nil {
+			return err
+		}
+		value = &n
+	case *float64:
+		if *v == 0 { // the host would treat it as unset
+			return errors.New("must not be 0")
+		}
+	}
+	if optional, ok := s.Value.(**uint32); ok {
+		*optional = value.(*uint32)
+	} else {
+		reflect.ValueOf(s.Value).Elem().Set(reflect.ValueOf(value).Elem())
+	}
+	return nil
+}
+
+// parse returns a request with the settings and the checks of queries.
+func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.StartRolloutRequest, err error) {
+	r = &donav1.StartRolloutRequest{}
+	var gate string
+	for _, s := range limits.RolloutSettings(r) {
+		switch text := f.set.Lookup(s.Flag).Value.String(); {
+		case !s.ClientDefault && !f.set.Changed(s.Flag): // the host applies the default
+		case s.Key == "steps":
+			if r.Schedule, err = parseSteps(text); err != nil {
+				return nil, err
+			}
+		case s.Key == "gate":
+			if gate = text; !slices.Contains(s.Choices, gate) {
+				err = fmt.Errorf("must be %s, got %s", strings.Join(s.Choices, " or "), limits.Quote(gate))
+			}
+		case s.Key == "max_error":
+			var points uint32
+			points, err = cliapp.ParseBasisPoints(text)
+			r.MaxErrorPercent, r.MaxErrorFraction = points/100, points%100
+		default:
+			err = store(s, f.values[s.Flag])
+		}
+		if err != nil {
+			return nil, cliapp.Usagef("--%s %v", s.Flag, err)
+		}
+	}
+	if r.Analysis, err = queries.parse(a); err != nil {
+		return nil, err
+	}
+	check, ok := limits.SelectGate(r, gate)
+	if !ok {
+		return nil, cliapp.Usagef("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
+	}
+	// A sequential test cannot use 0, so --max-error 0 selects config.limit.
+	limit := float64(100*r.MaxErrorPercent+r.MaxErrorFraction) / 100
+	if own := check.GetConfig().GetFields()["limit"].GetNumberValue(); f.set.Changed("max-error") && limit > 0 && own > limit {
+		a.Warnf("check %s sets config.limit to %g; using the stricter --max-error %g", limits.Quote(check.GetName()), own, limit)
+		delete(check.Config.Fields, "limit")
+	}
+	return r, nil
+}

@@ -1,0 +1,92 @@
+package apply
+
+import (
+	"context"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Every rollout setting with a value other than its default, as flags and as YAML.
+const (
+	allFlags = `--steps 0.5:2m:approve,10,100 --step 1m --gate sequential --max-error 1.25 --min-requests 7
+--max-latency 300ms --max-latency-ratio 1.5 --latency-percentile 99 --compare-stable --failure-status 404,429
+--success-status 503 --max-crashes 0 --hang-after 5s --progress-deadline 1h --abort-on-deadline --reshuffle
+--query p99=up --prometheus http://prometheus.invalid --provider p99=prometheus --provider-config p99={"a":1}
+--min p99=1 --max p99=2 --query-timeout p99=250ms --query-interval p99=10s --initial-delay p99=20s
+--failure-limit p99=3 --skip-steps p99=1`
+	allKeys = `steps: [{percent: 0.5, duration: 2m, approve: true}, 10, 100], step: 1m, gate: sequential, max_error: 1.25, min_requests: 7,
+max_latency: 300ms, max_latency_ratio: 1.5, latency_percentile: 99, compare_stable: true, failure_statuses: [404, 429],
+success_statuses: [503], max_crashes: 0, hang_after: 5s, progress_deadline: 1h, abort_on_deadline: true, reshuffle: true,
+analysis: [{name: p99, query: up, prometheus_url: "http://prometheus.invalid", provider: prometheus, config: {a: 1},
+min: 1, max: 2, timeout: 250ms, interval: 10s, initial_delay: 20s, failure_limit: 3, skip_steps: 1}]`
+)
+
+// recordingHost records the request of dona rollout start.
+type recordingHost struct {
+	donav1.UnimplementedControlPlaneServer
+	started chan *donav1.StartRolloutRequest
+}
+
+func (h recordingHost) StartRollout(ctx context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {
+	h.started <- r
+	return h.UnimplementedControlPlaneServer.StartRollout(ctx, r)
+}
+
+func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	dona := filepath.Join(t.TempDir(), "dona")
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", dona, "../../../cmd/dona").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	host, server := recordingHost{started: make(chan *donav1.StartRolloutRequest, 1)}, grpc.NewServer()
+	donav1.RegisterControlPlaneServer(server, host)
+	go func() { _ = server.Serve(listener) }()
+	defer server.Stop()
+
+	compare := func(flags, keys string) *donav1.StartRolloutRequest {
+		t.Helper()
+		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: "{service: web, rollout: {" + keys + "}}"}})
+		if err != nil || len(problemsOf(docs)) > 0 {
+			t.Fatalf("%v %v", err, problemsOf(docs))
+		}
+		want := docs[0].rollout
+		want.Service, want.CanaryVariant, want.StableVariant = "web", "v2", "v1"
+		cmd := exec.Command(dona, strings.Fields("rollout start web --canary v2 --stable v1 --timeout 5m "+flags)...)
+		cmd.Env = []string{"DONA_HOST=" + listener.Addr().String()}
+		if out, err := cmd.CombinedOutput(); len(host.started) == 0 {
+			t.Fatalf("the host got no request: %v\n%s", err, out)
+		}
+		if got := <-host.started; !proto.Equal(got, want) {
+			t.Errorf("the flags give\n%v\nthe file gives\n%v", got, want)
+		}
+		return want
+	}
+	compare("--reshuffle", "") // the only default that differs
+	all := compare(allFlags, allKeys)
+
+	// These fields are options of one run, an older form of schedule, and the absence of max.
+	notSettings := []string{"supersede", "retry", "steps", "no_max_value"}
+	for _, m := range []proto.Message{all, all.Analysis[0], all.Schedule[0]} {
+		fields := m.ProtoReflect().Descriptor().Fields()
+		for i := range fields.Len() {
+			if f := fields.Get(i); !m.ProtoReflect().Has(f) && !slices.Contains(notSettings, string(f.Name())) {
+				t.Errorf("%s is not set: give it a flag and a key, and add them to allFlags and allKeys", f.FullName())
+			}
+		}
+	}
+}
