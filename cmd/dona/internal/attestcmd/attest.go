@@ -160,9 +160,6 @@ func fetchAttestation(a *cliapp.App, c *cliapp.Conn, request *donav1.Attestation
 	if err := os.Rename(tmp, dir); err != nil {
 		return writeError(err)
 	}
-	if a.JSON {
-		return a.PrintJSON(got)
-	}
 	what := "no entries"
 	if got.Entries > 0 {
 		what = fmt.Sprintf("entries %d to %d", got.FirstSeq, got.LastSeq)
@@ -174,7 +171,7 @@ func fetchAttestation(a *cliapp.App, c *cliapp.Conn, request *donav1.Attestation
 	if got.MissingEvidence > 0 {
 		lines = append(lines, fmt.Sprintf("warning: the host did not return %d of the evidence items; it may need an upgrade", got.MissingEvidence))
 	}
-	return a.PrintLines(append(lines, fmt.Sprintf("next: dona attest verify %s --key PEM", dir))...)
+	return a.PrintResult(got, append(lines, fmt.Sprintf("next: dona attest verify %s --key PEM", dir))...)
 }
 
 // writeEvidence saves the items that a report refers to and counts those that are absent.

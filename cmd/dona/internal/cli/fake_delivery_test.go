@@ -21,8 +21,6 @@ type delivered struct {
 const fakeTime = 1_700_000_000
 
 func (f *fakeHost) RegisterArtifact(_ context.Context, r *donav1.RegisterArtifactRequest) (*donav1.Artifact, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.service(r.GetService())
 	d := f.delivered[r.GetService()]
 	for _, a := range d.artifacts {
@@ -41,8 +39,6 @@ func (f *fakeHost) RegisterArtifact(_ context.Context, r *donav1.RegisterArtifac
 }
 
 func (f *fakeHost) CreateRelease(_ context.Context, r *donav1.CreateReleaseRequest) (*donav1.Release, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	d := f.delivered[r.GetService()]
 	if !slices.ContainsFunc(d.artifacts, func(a *donav1.Artifact) bool { return a.GetId() == r.GetArtifactId() }) {
 		return nil, status.Errorf(codes.NotFound, "artifact_id is %q, which service %s does not have", r.GetArtifactId(), r.GetService())
@@ -56,22 +52,16 @@ func (f *fakeHost) CreateRelease(_ context.Context, r *donav1.CreateReleaseReque
 }
 
 func (f *fakeHost) ListArtifacts(_ context.Context, r *donav1.ListArtifactsRequest) (*donav1.ListArtifactsReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	_, err := f.known(r.GetService())
 	return &donav1.ListArtifactsReply{Artifacts: f.delivered[r.GetService()].artifacts}, err
 }
 
 func (f *fakeHost) ListReleases(_ context.Context, r *donav1.ListReleasesRequest) (*donav1.ListReleasesReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	_, err := f.known(r.GetService())
 	return &donav1.ListReleasesReply{Releases: f.delivered[r.GetService()].releases}, err
 }
 
 func (f *fakeHost) StartDeployment(_ context.Context, r *donav1.StartDeploymentRequest) (*donav1.Deployment, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	for name, d := range f.delivered {
 		if slices.ContainsFunc(d.releases, func(x *donav1.Release) bool { return x.GetId() == r.GetReleaseId() }) {
 			started := &donav1.Deployment{Id: fmt.Sprint("d-", len(f.services[name].Deployments)+1), ReleaseId: r.GetReleaseId(), Environment: r.GetEnvironment(),
@@ -85,8 +75,6 @@ func (f *fakeHost) StartDeployment(_ context.Context, r *donav1.StartDeploymentR
 }
 
 func (f *fakeHost) SetIngress(_ context.Context, r *donav1.SetIngressRequest) (*donav1.Empty, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s, err := f.known(r.GetService())
 	if err != nil {
 		return nil, err
@@ -107,8 +95,6 @@ func (f *fakeHost) SetIngress(_ context.Context, r *donav1.SetIngressRequest) (*
 }
 
 func (f *fakeHost) SetSharedService(_ context.Context, r *donav1.SetSharedServiceRequest) (*donav1.Empty, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s := f.service(r.GetService())
 	if s.Shared = nil; !r.GetDelete() {
 		s.Shared = &donav1.SharedService{Service: r.GetService(), Consumers: r.GetConsumers(), AllowedRegions: r.GetAllowedRegions()}

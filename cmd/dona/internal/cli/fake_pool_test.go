@@ -35,8 +35,6 @@ func (p *fakePool) answer(name string) proto.Message {
 }
 
 func (f *fakeHost) PublishConfig(_ context.Context, r *controlplanev1.PublishConfigRequest) (*controlplanev1.PublishConfigResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if e := r.GetExpectedRevision(); e != 0 && e != f.pool.revision {
 		return nil, status.Errorf(codes.FailedPrecondition, "expected_revision is %d, the current one is %d", e, f.pool.revision)
 	}
@@ -48,21 +46,15 @@ func (f *fakeHost) PublishConfig(_ context.Context, r *controlplanev1.PublishCon
 }
 
 func (f *fakeHost) GetConfig(context.Context, *controlplanev1.GetConfigRequest) (*controlplanev1.GetConfigResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return &controlplanev1.GetConfigResponse{Revision: f.pool.revision, Yaml: f.pool.yaml}, nil
 }
 
 func (f *fakeHost) SetUpstreamEnabled(context.Context, *controlplanev1.SetUpstreamEnabledRequest) (*controlplanev1.PoolRevision, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.pool.revision++
 	return &controlplanev1.PoolRevision{Revision: f.pool.revision}, nil
 }
 
 func (f *fakeHost) SetRouting(context.Context, *controlplanev1.SetRoutingRequest) (*controlplanev1.PoolRevision, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.pool.revision++
 	return &controlplanev1.PoolRevision{Revision: f.pool.revision}, nil
 }
@@ -73,8 +65,6 @@ func (f *fakeHost) ImportProxies(context.Context, *controlplanev1.ImportProxiesR
 
 // ListProxies gives pages out; a token is where the next one begins.
 func (f *fakeHost) ListProxies(_ context.Context, r *controlplanev1.ListProxiesRequest) (*controlplanev1.ListProxiesResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	from, _ := strconv.Atoi(r.GetPageToken())
 	all := f.pool.proxies.GetProxies()
 	to := min(from+int(r.GetPageSize()), len(all))

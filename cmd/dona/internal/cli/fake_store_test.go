@@ -24,14 +24,10 @@ type fakeStore struct {
 }
 
 func (f *fakeHost) GetHost(context.Context, *donav1.GetHostRequest) (*donav1.HostStatus, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return proto.CloneOf(&f.store.host), nil
 }
 
 func (f *fakeHost) AdoptStore(context.Context, *donav1.AdoptStoreRequest) (*donav1.HostStatus, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if !strings.HasPrefix(f.store.host.StoreState, "foreign") {
 		return nil, status.Error(codes.FailedPrecondition, "there is nothing to adopt")
 	}
@@ -40,8 +36,6 @@ func (f *fakeHost) AdoptStore(context.Context, *donav1.AdoptStoreRequest) (*dona
 }
 
 func (f *fakeHost) CheckStore(context.Context, *donav1.CheckStoreRequest) (*donav1.CheckStoreReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return proto.CloneOf(&f.store.check), nil
 }
 

@@ -69,10 +69,13 @@ func newFakeHost(t testing.TB) *fakeHost {
 	return f
 }
 
+// unary runs every unary handler with f.mu held.
 func (f *fakeHost) unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	if err := f.hinder(ctx, req.(proto.Message)); err != nil {
 		return nil, err
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return handle(ctx, req)
 }
 
@@ -117,14 +120,10 @@ func (f *fakeHost) known(name string) (*donav1.StatusReply, error) {
 }
 
 func (f *fakeHost) ListServices(context.Context, *donav1.ListServicesRequest) (*donav1.ListServicesReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return &donav1.ListServicesReply{Services: slices.Sorted(maps.Keys(f.services))}, nil
 }
 
 func (f *fakeHost) GetStatus(_ context.Context, r *donav1.GetStatusRequest) (*donav1.StatusReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s, err := f.known(r.GetService())
 	if err != nil {
 		return nil, err
@@ -172,8 +171,6 @@ func (f *fakeHost) drop() bool {
 }
 
 func (f *fakeHost) SetFlag(_ context.Context, r *donav1.SetFlagRequest) (*donav1.Empty, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s := f.service(r.GetRule().GetService())
 	i := slices.IndexFunc(s.Config.Flags, func(x *donav1.FlagRule) bool { return x.GetFlag() == r.GetRule().GetFlag() })
 	var held uint64
@@ -195,8 +192,6 @@ func (f *fakeHost) SetFlag(_ context.Context, r *donav1.SetFlagRequest) (*donav1
 }
 
 func (f *fakeHost) SetServicePolicy(_ context.Context, r *donav1.SetServicePolicyRequest) (*donav1.Empty, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	p := f.service(r.GetService()).Policy
 	if r.GetResidency() != nil || r.GetClearResidency() {
 		p.Residency = r.GetResidency()
@@ -211,8 +206,6 @@ func (f *fakeHost) SetServicePolicy(_ context.Context, r *donav1.SetServicePolic
 }
 
 func (f *fakeHost) StartRollout(_ context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s := f.service(r.GetService())
 	s.Rollout = &donav1.RolloutStatus{
 		Id: "r-1", Service: r.GetService(), CanaryVariant: r.GetCanaryVariant(), StableVariant: r.GetStableVariant(),
@@ -222,8 +215,6 @@ func (f *fakeHost) StartRollout(_ context.Context, r *donav1.StartRolloutRequest
 }
 
 func (f *fakeHost) ControlRollout(_ context.Context, r *donav1.ControlRolloutRequest) (*donav1.RolloutStatus, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	s, err := f.known(r.GetService())
 	if err != nil {
 		return nil, err
@@ -244,8 +235,6 @@ func (f *fakeHost) ControlRollout(_ context.Context, r *donav1.ControlRolloutReq
 }
 
 func (f *fakeHost) ListPlugins(context.Context, *donav1.ListPluginsRequest) (*donav1.ListPluginsReply, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return &donav1.ListPluginsReply{Plugins: f.plugins}, nil
 }
 
@@ -260,8 +249,6 @@ func (f *fakeHost) plugin(kind, name string) (*donav1.PluginStatus, error) {
 }
 
 func (f *fakeHost) ReloadPlugin(_ context.Context, r *donav1.PluginRequest) (*donav1.PluginStatus, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	p, err := f.plugin(r.GetKind(), r.GetName())
 	if err != nil {
 		return nil, err
@@ -274,8 +261,6 @@ func (f *fakeHost) ReloadPlugin(_ context.Context, r *donav1.PluginRequest) (*do
 }
 
 func (f *fakeHost) ResetPlugin(_ context.Context, r *donav1.PluginRequest) (*donav1.PluginStatus, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	p, err := f.plugin(r.GetKind(), r.GetName())
 	if err != nil {
 		return nil, err

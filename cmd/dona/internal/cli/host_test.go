@@ -3,15 +3,12 @@
 package cli_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,29 +17,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/demo"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
-
-// startHost runs dona-host until the test ends. It returns its gRPC, bootstrap and HTTP
-// addresses, and its data directory.
-func startHost(t *testing.T) (addresses []string, dataDir string) {
-	dir := t.TempDir()
-	program := filepath.Join(systest.Programs(t), "dona-host")
-	addresses = freeAddresses(t, 3)
-	var log bytes.Buffer
-	dataDir = filepath.Join(dir, "data")
-	host := exec.Command(program, "--dev", "--data-dir", dataDir,
-		"--grpc-listen", addresses[0], "--bootstrap-listen", addresses[1], "--http-listen", addresses[2])
-	host.Stdout, host.Stderr = &log, &log
-	if err := host.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = host.Process.Signal(syscall.SIGTERM)
-		if err := host.Wait(); err != nil || t.Failed() {
-			t.Logf("the host ended: %v\n%s", err, log.String())
-		}
-	})
-	return addresses, dataDir
-}
 
 // TestAgainstTheHost runs testdata/host against the real program, with a real
 // endpoint that registers through the SDK. Besides the usual commands the
@@ -57,22 +31,13 @@ func TestAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/host") }
 func TestStoreAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/store") }
 
 func runHostScripts(t *testing.T, dir string) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
-	addresses, dataDir := startHost(t)
-	address, unused := addresses[0], freeAddresses(t, 1)[0]
-	stdin, hold := io.Pipe()
-	served := make(chan error, 1)
-	go func() {
-		served <- demo.Serve(context.Background(), demo.Variant{
-			Target: address, Service: "checkout", Name: "v1", Endpoints: 1, Region: "eu-west",
-		}, stdin)
-	}()
+	systest.Long(t)
+	s := systest.New(t, systest.Programs(t))
+	address, bootstrap, unused, dataDir := s.Address(), s.Address(), s.Address(), s.Path("data")
+	s.Start("host", nil, s.Program("dona-host"), "--dev", "--data-dir", dataDir, "--grpc-listen", address, "--bootstrap-listen", bootstrap, "--http-listen", s.Address())
+	stop := serveEndpoint(address, "checkout", "v1", "eu-west")
 	t.Cleanup(func() {
-		_ = hold.Close()
-		if err := <-served; err != nil {
+		if err := stop(); err != nil {
 			t.Errorf("the endpoint: %v", err)
 		}
 	})
@@ -84,7 +49,7 @@ func runHostScripts(t *testing.T, dir string) {
 			Setup: func(env *testscript.Env) error {
 				env.Setenv("GORACE", "atexit_sleep_ms=10")
 				env.Setenv("DONA_HOST", address)
-				env.Setenv("DONA_BOOTSTRAP", addresses[1])
+				env.Setenv("DONA_BOOTSTRAP", bootstrap)
 				env.Setenv("DATA", dataDir)
 				env.Setenv("NO_HOST", unused)
 				return expandJSONFiles(env)
@@ -114,18 +79,20 @@ func takeToken(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv(args[0], m[1])
 }
 
-func serve(ts *testscript.TestScript, _ bool, args []string) {
+// serveEndpoint registers one endpoint through the SDK and serves it until stop is called.
+func serveEndpoint(host, service, variant, region string) (stop func() error) {
 	stdin, hold := io.Pipe()
 	served := make(chan error, 1)
-	target := ts.Getenv("DONA_HOST")
 	go func() {
-		served <- demo.Serve(context.Background(), demo.Variant{
-			Target: target, Service: args[0], Name: args[1], Endpoints: 1, Region: args[2],
-		}, stdin)
+		served <- demo.Serve(context.Background(), demo.Variant{Target: host, Service: service, Name: variant, Endpoints: 1, Region: region}, stdin)
 	}()
+	return func() error { return errors.Join(hold.Close(), <-served) }
+}
+
+func serve(ts *testscript.TestScript, _ bool, args []string) {
+	stop := serveEndpoint(ts.Getenv("DONA_HOST"), args[0], args[1], args[2])
 	ts.Defer(func() {
-		_ = hold.Close()
-		if err := <-served; err != nil {
+		if err := stop(); err != nil {
 			ts.Logf("the endpoint: %v", err)
 		}
 	})

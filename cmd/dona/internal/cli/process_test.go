@@ -5,7 +5,6 @@ package cli_test
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -35,15 +34,6 @@ func program(ts *testscript.TestScript, args []string) *exec.Cmd {
 	cmd.Dir = ts.MkAbs(".")
 	cmd.Env = append(os.Environ(), "DONA_HOST="+ts.Getenv("DONA_HOST"))
 	return cmd
-}
-
-func exitCode(ts *testscript.TestScript, err error) int {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		return exit.ExitCode()
-	}
-	ts.Check(err)
-	return 0
 }
 
 // interrupt PATTERN dona ...: run it, send SIGINT when a line of stdout matches,

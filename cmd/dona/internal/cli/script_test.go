@@ -54,7 +54,6 @@ func fakeOf(ts *testscript.TestScript) *fakeHost { return ts.Value(hostKey{}).(*
 // $NO_OTHER_HOST. On Unix, process_test.go adds the commands interrupt and brokenpipe.
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	unused := freeAddresses(t, 2)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,
@@ -75,24 +74,17 @@ func TestScripts(t *testing.T) {
 			}
 			env.Defer(func() { _ = mute.Close() })
 			env.Setenv("MUTE_HOST", mute.Addr().String())
-			env.Setenv("NO_HOST", unused[0])
-			env.Setenv("NO_OTHER_HOST", unused[1])
+			for _, name := range []string{"NO_HOST", "NO_OTHER_HOST"} {
+				address, err := loopback.Free()
+				if err != nil {
+					return err
+				}
+				env.Setenv(name, address)
+			}
 			return nil
 		},
 		Cmds: scriptCommands,
 	})
-}
-
-// freeAddresses reserves loopback addresses for this process.
-func freeAddresses(t *testing.T, n int) []string {
-	addresses := make([]string, n)
-	for i := range addresses {
-		var err error
-		if addresses[i], err = loopback.Free(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return addresses
 }
 
 // scriptCommands are the commands above; some need a platform and add themselves.
@@ -186,18 +178,19 @@ func validJSON(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
+func exitCode(ts *testscript.TestScript, err error) int {
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		return exit.ExitCode()
+	}
+	ts.Check(err)
+	return 0
+}
+
 func wantCode(ts *testscript.TestScript, _ bool, args []string) {
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	got := 0
-	if err := ts.Exec(args[1], args[2:]...); err != nil {
-		var exit *exec.ExitError
-		if !errors.As(err, &exit) {
-			ts.Fatalf("%v", err)
-		}
-		got = exit.ExitCode()
-	}
-	if got != want {
+	if got := exitCode(ts, ts.Exec(args[1], args[2:]...)); got != want {
 		ts.Fatalf("exit code %d, want %d", got, want)
 	}
 }

@@ -25,15 +25,13 @@ func versionCommand(a *cliapp.App) *cobra.Command {
 					}
 				}
 			}
-			if a.JSON {
-				return a.PrintJSON(struct {
-					Version  string `json:"version"`
-					Revision string `json:"revision,omitempty"`
-					Go       string `json:"go"`
-					Platform string `json:"platform"`
-				}{version, revision, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH})
-			}
-			return a.PrintLines(fmt.Sprintf("dona %s %s %s/%s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH))
+			object := struct {
+				Version  string `json:"version"`
+				Revision string `json:"revision,omitempty"`
+				Go       string `json:"go"`
+				Platform string `json:"platform"`
+			}{version, revision, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
+			return a.PrintResult(object, fmt.Sprintf("dona %s %s %s/%s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 		},
 	}
 }

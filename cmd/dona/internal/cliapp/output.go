@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
 )
 
 // SetStreams connects a command tree to the App's streams. Finish reports a failed write of
@@ -77,6 +79,14 @@ func (a *App) PrintResult(object any, lines ...string) error {
 	return a.PrintLines(lines...)
 }
 
+// ListOr formats a list, or returns the message empty if it has no items.
+func ListOr[T any](items []T, format func([]T) []string, empty string) []string {
+	if len(items) == 0 {
+		return []string{empty}
+	}
+	return format(items)
+}
+
 // Warnf writes a warning to stderr.
 func (a *App) Warnf(format string, args ...any) {
 	fmt.Fprintln(a.Stderr, "dona: warning:", render.Clean(fmt.Sprintf(format, args...)))
@@ -117,4 +127,52 @@ func (a *App) Draw(block []string) error {
 func (a *App) Note(text string) {
 	a.Screen.Keep()
 	_, _ = io.WriteString(a.Stderr, "dona: "+text+"\n") // best effort
+}
+
+const redrawInterval = 200 * time.Millisecond
+
+// Busy runs do. On a terminal without --json it shows label and the elapsed time until do
+// returns. do must not write to the screen.
+func (a *App) Busy(label string, do func() error) error {
+	return a.BusyFunc(func() string { return label }, do)
+}
+
+// BusyFunc is Busy with a label that changes. label runs concurrently with do.
+func (a *App) BusyFunc(label func() string, do func() error) error {
+	if a.JSON || !a.Screen.Live() {
+		return do()
+	}
+	done := make(chan error, 1)
+	go func() { done <- do() }()
+	start := time.Now()
+	show := func() {
+		line := render.Clean(label())
+		if s := time.Since(start) / time.Second; s > 0 {
+			line += fmt.Sprintf(", %d s", s)
+		}
+		a.wrote = true
+		_ = a.Screen.Draw([]string{line}) // progress is best effort
+	}
+	tick := time.NewTicker(redrawInterval)
+	defer tick.Stop()
+	for {
+		show()
+		select {
+		case err := <-done:
+			show()
+			_ = a.Screen.Draw(nil)
+			return err
+		case <-tick.C:
+		}
+	}
+}
+
+// ProgressScreen returns the screen for a command that draws its own progress: stdout, or
+// stderr with --json.
+func (a *App) ProgressScreen() *terminal.Screen {
+	if a.JSON {
+		return terminal.New(a.Stderr, a.Getenv)
+	}
+	a.wrote = true
+	return a.Screen
 }

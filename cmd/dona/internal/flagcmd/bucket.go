@@ -54,16 +54,14 @@ locally with the same code as the SDK. For the bucket used by variant weights, p
 			if unit == "" {
 				from, points = 100, bucket.Buckets
 			}
-			if a.JSON {
-				return a.PrintJSON(struct {
-					Unit              string `json:"unit"`
-					Flag              string `json:"flag"`
-					Bucket            uint32 `json:"bucket"`
-					InFromPercent     uint32 `json:"in_from_percent"`
-					InFromBasisPoints uint32 `json:"in_from_basis_points"`
-				}{unit, flag, n, from, points})
-			}
-			return a.PrintLines(
+			object := struct {
+				Unit              string `json:"unit"`
+				Flag              string `json:"flag"`
+				Bucket            uint32 `json:"bucket"`
+				InFromPercent     uint32 `json:"in_from_percent"`
+				InFromBasisPoints uint32 `json:"in_from_basis_points"`
+			}{unit, flag, n, from, points}
+			return a.PrintResult(object,
 				fmt.Sprintf("bucket %d of %d", n, uint32(bucket.Buckets)),
 				fmt.Sprintf("%q is in the cohort of %s at %s and above", render.Clean(unit), render.Clean(flag), render.Percent(points)))
 		},

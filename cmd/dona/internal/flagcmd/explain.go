@@ -121,14 +121,11 @@ func explain(a *cliapp.App, c *cliapp.Conn, service, flag string, request decide
 	if out.Values, err = explainValueFlags(program, reply.GetConfig().GetFlags(), request); err != nil {
 		return err
 	}
-	if a.JSON {
-		return a.PrintJSON(out)
-	}
 	lines := a.Style().Trace(trace)
 	for _, explained := range out.Values {
 		lines = append(lines, a.Style().Stage(explained.stage())...)
 	}
-	return a.PrintLines(lines...)
+	return a.PrintResult(out, lines...)
 }
 
 type stageJSON struct {

@@ -95,14 +95,11 @@ installed and pinned with its arguments, replacing any command of that name:
 			if err != nil {
 				return err
 			}
-			if a.JSON {
-				return a.PrintJSON(p)
-			}
 			done := "installed"
 			if p.There {
 				done = "already installed"
 			}
-			return a.PrintLines(
+			return a.PrintResult(p,
 				render.Clean(fmt.Sprintf("%s/%s %s %s for %s", p.Kind, p.Name, p.Version, done, p.Platform)),
 				"file    "+render.Clean(p.Path), "digest  "+p.Digest,
 				"To enable it, run: dona plugin lock "+p.Name)
@@ -156,13 +153,8 @@ a plugin that is installed only for other platforms.
 			if err != nil {
 				return err
 			}
-			if a.JSON {
-				return a.PrintJSON(map[string]any{"lock": path, "plugins": done})
-			}
-			if len(done) == 0 {
-				return a.PrintLines("no plugins found in "+render.Clean(dir)+"; add one with dona plugin install FILE", "wrote "+render.Clean(path))
-			}
-			return a.PrintLines(append(lockedLines(done), "wrote "+render.Clean(path))...)
+			lines := cliapp.ListOr(done, lockedLines, "no plugins found in "+render.Clean(dir)+"; add one with dona plugin install FILE")
+			return a.PrintResult(map[string]any{"lock": path, "plugins": done}, append(lines, "wrote "+render.Clean(path))...)
 		},
 	}
 	pluginDirFlag(cmd, &dir)

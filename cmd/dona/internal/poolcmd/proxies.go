@@ -132,10 +132,7 @@ func availabilityCommand(a *cliapp.App) *cobra.Command {
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
 			return cliapp.CallAndPrint(c, "availability", c.Pool.GetAvailability, &controlplanev1.GetAvailabilityRequest{}, func(reply *controlplanev1.GetAvailabilityResponse) []string {
-				if len(reply.GetUpstreams()) == 0 {
-					return []string{"no upstreams"}
-				}
-				return a.Style().Availability(reply.GetUpstreams())
+				return cliapp.ListOr(reply.GetUpstreams(), a.Style().Availability, "no upstreams")
 			})
 		}),
 	}

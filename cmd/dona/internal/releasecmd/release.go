@@ -3,7 +3,6 @@
 package releasecmd
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -69,10 +68,7 @@ func artifactListCommand(a *cliapp.App) *cobra.Command {
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
 			request := &donav1.ListArtifactsRequest{Service: args[0]}
 			return cliapp.CallAndPrint(c, "artifacts of "+args[0], c.Control.ListArtifacts, request, func(reply *donav1.ListArtifactsReply) []string {
-				if len(reply.GetArtifacts()) == 0 {
-					return []string{args[0] + " has no artifacts"}
-				}
-				return a.Style().Artifacts(reply.GetArtifacts())
+				return cliapp.ListOr(reply.GetArtifacts(), a.Style().Artifacts, args[0]+" has no artifacts")
 			})
 		}),
 	}
@@ -126,10 +122,7 @@ func releaseListCommand(a *cliapp.App) *cobra.Command {
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
 			request := &donav1.ListReleasesRequest{Service: args[0]}
 			return cliapp.CallAndPrint(c, "releases of "+args[0], c.Control.ListReleases, request, func(reply *donav1.ListReleasesReply) []string {
-				if len(reply.GetReleases()) == 0 {
-					return []string{fmt.Sprintf("%s has no releases", args[0])}
-				}
-				return a.Style().Releases(reply.GetReleases())
+				return cliapp.ListOr(reply.GetReleases(), a.Style().Releases, args[0]+" has no releases")
 			})
 		}),
 	}

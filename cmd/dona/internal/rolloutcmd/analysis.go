@@ -1,11 +1,18 @@
 package rolloutcmd
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
@@ -87,7 +94,7 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 		}
 		return nil
 	}
-	steps := []error{
+	err := cmp.Or(
 		each("--max", q.max, func(query *donav1.AnalysisQuery, value string) (err error) {
 			hasMax[query.GetName()] = true
 			query.MaxValue, err = parseNumber(value)
@@ -130,11 +137,9 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 			query.TimeoutMs = uint32(d / time.Millisecond)
 			return nil
 		}),
-	}
-	for _, err := range steps {
-		if err != nil {
-			return nil, err
-		}
+	)
+	if err != nil {
+		return nil, err
 	}
 	for _, query := range out {
 		query.NoMaxValue = !hasMax[query.GetName()]
@@ -166,4 +171,53 @@ func parseCount(text string) (uint32, error) {
 		return 0, fmt.Errorf("must be a non-negative integer, got %s", limits.Quote(text))
 	}
 	return uint32(n), nil
+}
+
+// read loads the checks of --analysis-file.
+func (q *queryFlags) read(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
+	if q.file == "" {
+		return nil, nil
+	}
+	raw, err := a.ReadInput(q.file)
+	if err != nil {
+		return nil, cliapp.Configf("--analysis-file: %v", err)
+	}
+	queries, err := parseAnalysis(raw)
+	if err != nil {
+		return nil, cliapp.Configf("--analysis-file %s: %s", q.file, cliapp.OneLine(err))
+	}
+	return queries, nil
+}
+
+// parseAnalysis reads JSON. A bound applies if its key is present.
+func parseAnalysis(raw []byte) ([]*donav1.AnalysisQuery, error) {
+	if raw = bytes.TrimSpace(raw); bytes.HasPrefix(raw, []byte("[")) {
+		raw = slices.Concat([]byte(`{"analysis":`), raw, []byte("}"))
+	}
+	var file donav1.StartRolloutRequest
+	if err := protojson.Unmarshal(raw, &file); err != nil {
+		return nil, fmt.Errorf(`%w: expected a JSON array of dona.v1.AnalysisQuery, or an object with that array under "analysis"`, err)
+	}
+	if len(file.Analysis) == 0 {
+		return nil, errors.New(`no check found under "analysis"`)
+	}
+	var top map[string]json.RawMessage
+	var keys []map[string]any
+	if err := errors.Join(json.Unmarshal(raw, &top), json.Unmarshal(top["analysis"], &keys)); err != nil {
+		return nil, err
+	}
+	for _, key := range slices.Sorted(maps.Keys(top)) {
+		if key != "analysis" && key != "service" {
+			return nil, fmt.Errorf("%s has no effect in this file: use the command's flag instead", limits.Quote(key))
+		}
+	}
+	for i, q := range file.Analysis {
+		has := func(snake, camel string) bool { return keys[i][snake] != nil || keys[i][camel] != nil }
+		// An explicit has_min_value or no_max_value wins, as in a file that lists every field.
+		if has("min_value", "minValue") && (q.MinValue != 0 || !has("has_min_value", "hasMinValue")) {
+			q.HasMinValue = true
+			q.NoMaxValue = q.NoMaxValue || !has("max_value", "maxValue") && !has("no_max_value", "noMaxValue")
+		}
+	}
+	return file.Analysis, nil
 }

@@ -137,10 +137,7 @@ func deployStatusCommand(a *cliapp.App) *cobra.Command {
 			}
 			only := &donav1.StatusReply{Deployments: reply.GetDeployments()}
 			return a.Print(only, func() []string {
-				if len(reply.GetDeployments()) == 0 {
-					return []string{args[0] + " has no deployments"}
-				}
-				return a.Style().Deployments(reply.GetDeployments())
+				return cliapp.ListOr(reply.GetDeployments(), a.Style().Deployments, args[0]+" has no deployments")
 			})
 		}),
 	}

@@ -2,7 +2,6 @@ package servicecmd
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -102,34 +101,25 @@ func ingressListCommand(a *cliapp.App) *cobra.Command {
 				return err
 			}
 			return a.Print(&donav1.StatusReply{Ingresses: rules}, func() []string {
-				if len(rules) == 0 {
-					return []string{"no ingress rules"}
-				}
-				return a.Style().Ingresses(rules)
+				return cliapp.ListOr(rules, a.Style().Ingresses, "no ingress rules")
 			})
 		}),
 	}
 }
 
-// listIngresses returns the rules of the given services, or of all services if none is given.
-func listIngresses(c *cliapp.Conn, services []string) (rules []*donav1.Ingress, err error) {
-	all := len(services) == 0
-	if all {
-		reply, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
-		if err != nil {
-			return nil, err
-		}
-		services = slices.Sorted(slices.Values(reply.GetServices()))
+// listIngresses returns the rules of the service in args, or of all services if args is empty.
+func listIngresses(c *cliapp.Conn, args []string) (rules []*donav1.Ingress, err error) {
+	if len(args) > 0 {
+		status, err := c.Status(args[0])
+		return status.GetIngresses(), err
 	}
-	for _, service := range services {
-		reply, err := c.Status(service)
-		if all && cliapp.HasKind(err, "NOT_FOUND") {
-			continue // deleted since it was listed
-		}
-		if err != nil {
-			return nil, err
-		}
-		rules = append(rules, reply.GetIngresses()...)
+	list, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
+	if err != nil {
+		return nil, err
 	}
-	return rules, nil
+	all, err := statusesOf(c, list)
+	for _, status := range all {
+		rules = append(rules, status.GetIngresses()...)
+	}
+	return rules, err
 }

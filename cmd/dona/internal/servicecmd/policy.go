@@ -1,9 +1,11 @@
 package servicecmd
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
@@ -17,13 +19,12 @@ func policyCommand(a *cliapp.App) *cobra.Command {
 }
 
 type policyFlags struct {
-	regions, reporters        []string
-	rule                      string
-	clear, hold, holdSet      bool
-	strategy, strategyConfig  string
-	probe, probeConfig        string
-	perBatch, perBatchSet     bool
-	lastResort, lastResortSet bool
+	regions, reporters       []string
+	rule                     string
+	strategy, strategyConfig string
+	probe, probeConfig       string
+	clear, hold              bool
+	perBatch, lastResort     bool
 }
 
 func policySetCommand(a *cliapp.App) *cobra.Command {
@@ -44,10 +45,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --clear-residency`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f.holdSet = cmd.Flags().Changed("hold-new-variants")
-			f.perBatchSet = cmd.Flags().Changed("audit-per-batch")
-			f.lastResortSet = cmd.Flags().Changed("last-resort")
-			request, err := f.request(a, args[0])
+			request, err := f.request(a, args[0], cmd.Flags())
 			if err != nil {
 				return err
 			}
@@ -81,12 +79,16 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 	return cmd
 }
 
-func (f *policyFlags) request(a *cliapp.App, service string) (*donav1.SetServicePolicyRequest, error) {
+func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSet) (*donav1.SetServicePolicyRequest, error) {
+	ifSet := func(name string, value *bool) *bool {
+		if !flags.Changed(name) {
+			return nil
+		}
+		return value
+	}
 	request := &donav1.SetServicePolicyRequest{
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
-	}
-	if f.perBatchSet {
-		request.AuditPerBatch = &f.perBatch
+		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
 	}
 	if request.ClearReporters = slices.Contains(f.reporters, "*"); !request.ClearReporters {
 		request.Reporters = f.reporters
@@ -96,16 +98,10 @@ func (f *policyFlags) request(a *cliapp.App, service string) (*donav1.SetService
 			return nil, cliapp.Usagef("--reporter %v", err)
 		}
 	}
-	if f.lastResortSet {
-		request.LastResort = &f.lastResort
-	}
-	if f.holdSet {
-		request.HoldNewVariants = &f.hold
-	}
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
-	case len(f.regions)+len(f.reporters) == 0 && !f.clear && !f.holdSet && !f.perBatchSet && !f.lastResortSet && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case len(f.regions)+len(f.reporters) == 0 && !f.clear && cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, cliapp.Usagef("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {

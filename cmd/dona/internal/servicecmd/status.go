@@ -80,18 +80,23 @@ func showOverview(a *cliapp.App, c *cliapp.Conn) error {
 	if len(reply.GetServices()) == 0 {
 		return a.PrintLines(noServicesMessage(c))
 	}
-	var all []*donav1.StatusReply
-	for _, service := range slices.Sorted(slices.Values(reply.GetServices())) {
-		one, err := c.Status(service)
-		if cliapp.HasKind(err, "NOT_FOUND") {
-			continue // deleted since it was listed
-		}
-		if err != nil {
-			return err
-		}
-		all = append(all, one)
+	all, err := statusesOf(c, reply)
+	if err != nil {
+		return err
 	}
 	return a.PrintLines(a.Style().Overview(all)...)
+}
+
+// statusesOf returns the status of each listed service, sorted by name.
+func statusesOf(c *cliapp.Conn, list *donav1.ListServicesReply) (all []*donav1.StatusReply, err error) {
+	for _, service := range slices.Sorted(slices.Values(list.GetServices())) {
+		if status, err := c.Status(service); err == nil {
+			all = append(all, status)
+		} else if !cliapp.HasKind(err, "NOT_FOUND") { // otherwise deleted since it was listed
+			return nil, err
+		}
+	}
+	return all, nil
 }
 
 func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {

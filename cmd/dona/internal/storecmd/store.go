@@ -39,9 +39,7 @@ func infoCommand(a *cliapp.App) *cobra.Command {
 		Short: "Show the store's state and durability, other hosts and alarms",
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
-			return cliapp.CallAndPrint(c, "store", c.Admin.GetHost, &donav1.GetHostRequest{}, func(h *donav1.HostStatus) []string {
-				return a.Style().Host(h)
-			})
+			return cliapp.CallAndPrint(c, "store", c.Admin.GetHost, &donav1.GetHostRequest{}, a.Style().Host)
 		}),
 	}
 }

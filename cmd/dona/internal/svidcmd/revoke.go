@@ -59,9 +59,7 @@ func listCommand(a *cliapp.App) *cobra.Command {
 		Short: "List identities that have an unexpired SVID or are revoked",
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
-			return cliapp.CallAndPrint(c, "identities", c.Admin.ListIdentities, &donav1.ListIdentitiesRequest{}, func(reply *donav1.ListIdentitiesReply) []string {
-				return a.Style().Identities(reply)
-			})
+			return cliapp.CallAndPrint(c, "identities", c.Admin.ListIdentities, &donav1.ListIdentitiesRequest{}, a.Style().Identities)
 		}),
 	}
 }

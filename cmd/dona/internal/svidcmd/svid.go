@@ -162,10 +162,7 @@ With --ca-file the token is sent over TLS; always use it for a host on another m
 			if err != nil {
 				return workload.IssueError(bootstrap, err)
 			}
-			if err := identity.Save(out, s); err != nil {
-				return cliapp.Failf("OUTPUT", "cannot write the SVID: %v", err)
-			}
-			return showSVID(a, s, "dir", out)
+			return saveSVID(a, s, out)
 		},
 	}
 	subject.add(cmd)
@@ -203,10 +200,7 @@ must run this before the new CA is activated.`,
 			if err != nil {
 				return workload.IssueError(hosts, err)
 			}
-			if err := identity.Save(dir, s); err != nil {
-				return cliapp.Failf("OUTPUT", "cannot write the SVID: %v", err)
-			}
-			return showSVID(a, s, "dir", dir)
+			return saveSVID(a, s, dir)
 		},
 	}
 }
@@ -226,7 +220,11 @@ func renewExpired(ctx context.Context, a *cliapp.App, hosts, dir string, loadErr
 	}
 	rotating.Close()
 	s, _ := rotating.Current()
-	if err := identity.Save(dir, s); err != nil { // NewRotating only logs a failed write
+	return saveSVID(a, s, dir) // NewRotating only logs a failed write
+}
+
+func saveSVID(a *cliapp.App, s *identity.SVID, dir string) error {
+	if err := identity.Save(dir, s); err != nil {
 		return cliapp.Failf("OUTPUT", "cannot write the SVID: %v", err)
 	}
 	return showSVID(a, s, "dir", dir)
@@ -350,9 +348,7 @@ func caStepCommand(a *cliapp.App, step donav1.RolloverCARequest_Step, name, shor
 	cmd := &cobra.Command{
 		Use: name, Short: short, Long: long, Args: cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
-			return cliapp.CallAndPrint(c, name+" CA", c.Admin.RolloverCA, request, func(s *donav1.CAStatus) []string {
-				return caLines(s)
-			})
+			return cliapp.CallAndPrint(c, name+" CA", c.Admin.RolloverCA, request, caLines)
 		}),
 	}
 	switch step {

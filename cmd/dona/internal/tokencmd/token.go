@@ -68,10 +68,7 @@ func listCommand(a *cliapp.App) *cobra.Command {
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
 			return cliapp.CallAndPrint(c, "API tokens", accessClient(c).ListApiTokens, &donav1.ListApiTokensRequest{}, func(reply *donav1.ListApiTokensReply) []string {
-				if len(reply.Tokens) == 0 {
-					return []string{"there are no API tokens"}
-				}
-				return a.Style().APITokens(reply.Tokens)
+				return cliapp.ListOr(reply.Tokens, a.Style().APITokens, "there are no API tokens")
 			})
 		}),
 	}
@@ -96,9 +93,7 @@ func whoamiCommand(a *cliapp.App) *cobra.Command {
 		Short: "Show the role and services of the credential in use",
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
-			return cliapp.CallAndPrint(c, "whoami", accessClient(c).GetCaller, &donav1.GetCallerRequest{}, func(reply *donav1.Caller) []string {
-				return a.Style().Caller(reply)
-			})
+			return cliapp.CallAndPrint(c, "whoami", accessClient(c).GetCaller, &donav1.GetCallerRequest{}, a.Style().Caller)
 		}),
 	}
 }

@@ -58,12 +58,8 @@ func serveUI(a *cliapp.App, c *cliapp.Conn, port uint) error {
 	defer listener.Close()
 	// Browsers do not send the fragment in requests.
 	link := fmt.Sprintf("http://%s%s#key=%s", listener.Addr(), console.Path, key)
-	if a.JSON {
-		err = a.PrintJSON(map[string]string{"url": link, "actor": caller.GetActor()})
-	} else {
-		err = a.PrintLines("Console for "+render.Clean(caller.GetActor())+" (press Ctrl-C to stop):", link)
-	}
-	if err != nil {
+	object := map[string]string{"url": link, "actor": caller.GetActor()}
+	if err := a.PrintResult(object, "Console for "+render.Clean(caller.GetActor())+" (press Ctrl-C to stop):", link); err != nil {
 		return err
 	}
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
