@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -49,8 +50,7 @@ func stalling(ctx context.Context, n int64, flush func()) error {
 
 func delayed(d time.Duration, err error) fault {
 	return func(ctx context.Context, _ int64, _ func()) error {
-		pause(ctx, d)
-		return err
+		return cmp.Or(delay.Sleep(ctx, d), err)
 	}
 }
 
@@ -82,9 +82,9 @@ var scenarios = []scenario{
 	{name: "crash loop", rollback: "crashes", steps: "50:10s,100:10s", during: func(t *trial) {
 		for t.live() {
 			t.canary.disconnect() // the server stays up, so no request fails
-			t.await("the canary is removed", func(st *donav1.StatusReply) bool { return len(st.GetConfig().GetEndpoints()) == 1 })
+			t.await("the canary to be removed", func(st *donav1.StatusReply) bool { return len(st.GetConfig().GetEndpoints()) == 1 })
 			t.canary = t.serve("v2", nil)
-			pause(t.ctx, 2*time.Second)
+			time.Sleep(2 * time.Second)
 		}
 	}},
 	{name: "turning bad late", rollback: "in the last", steps: "50:1h,100", during: func(t *trial) {
@@ -105,7 +105,7 @@ var scenarios = []scenario{
 		for range 3 {
 			t.canary.shutdown()
 			t.canary = t.serve("v2", nil)
-			pause(t.ctx, time.Second)
+			time.Sleep(time.Second)
 		}
 		t.approve()
 	}},
@@ -116,8 +116,8 @@ var scenarios = []scenario{
 func sharedOutage(t *trial) {
 	t.stable.broken.Store(true)
 	t.canary.broken.Store(true)
-	t.await("the outage is measured", func(st *donav1.StatusReply) bool { return st.GetRollout().GetCanaryErrors() >= 25 })
-	pause(t.ctx, 2*time.Second)
+	t.await("the outage to be measured", func(st *donav1.StatusReply) bool { return st.GetRollout().GetCanaryErrors() >= 25 })
+	time.Sleep(2 * time.Second)
 	t.canary.broken.Store(false)
 	t.stable.broken.Store(false)
 	t.approve()
@@ -146,12 +146,12 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	}
 	call := path(t)
 	t.sh("dona rollout start %s --canary v2 --stable v1 --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), sc.flags)
-	t.await("the first step starts", func(st *donav1.StatusReply) bool { return st.GetRollout().GetStepPercent() > 0 })
+	t.await("the first step", func(st *donav1.StatusReply) bool { return st.GetRollout().GetStepPercent() > 0 })
 	defer t.generate(sc, call)()
 	if sc.during != nil {
 		sc.during(t)
 	}
-	t.await("the rollout ends", func(*donav1.StatusReply) bool { return false })
+	t.await("the end of the rollout", func(*donav1.StatusReply) bool { return false })
 
 	got, want := t.status().GetRollout(), donav1.RolloutStatus_STATE_PROMOTED
 	if sc.rollback != "" {

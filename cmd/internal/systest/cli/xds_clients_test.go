@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"bufio"
@@ -8,10 +8,9 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -33,8 +33,7 @@ const legacyPython = "legacy-python"
 
 // xdsCommands prepares the clients in testdata/xds and returns their commands by name.
 func (s *sandbox) xdsCommands() map[string]string {
-	dir, err := filepath.Abs("testdata/xds")
-	s.must(err)
+	var err error
 	var python []byte
 	for _, name := range []string{"python3", "/usr/bin/python3"} {
 		if python, err = exec.Command(name, "-c", "import grpc, sys; print(sys.executable, end='')").Output(); err == nil {
@@ -44,19 +43,16 @@ func (s *sandbox) xdsCommands() map[string]string {
 	if err != nil {
 		s.Skip("missing tool: python3-grpcio")
 	}
-	if _, err := os.Stat(dir + "/node_modules/@grpc/grpc-js-xds"); err != nil {
-		if out, err := exec.Command("npm", "install", "--no-fund", "--no-audit", "--no-package-lock", "--ignore-scripts", "--prefix", dir).CombinedOutput(); err != nil {
-			s.Skipf("missing tool: npm (npm install failed: %v: %.200s)", err, out)
-		}
-	}
-	if out, err := exec.Command("go", "build", "-C", dir, "-buildvcs=false", "-ldflags=-s -w", "-o", s.dir+"/client", ".").CombinedOutput(); err != nil {
+	// go build skips the link if its output is up to date.
+	dir, client := s.nodePackages("xds"), s.checkout(".cache/systest/xds-client")
+	if out, err := exec.Command("go", "build", "-C", dir, "-buildvcs=false", "-ldflags=-s -w", "-o", client, ".").CombinedOutput(); err != nil {
 		s.Fatalf("go build: %v\n%s", err, out)
 	}
 	name := "python"
 	if exec.Command(string(python), "-c", "import grpc; assert int(grpc.__version__.split('.')[1]) >= 83").Run() != nil {
 		name = legacyPython
 	}
-	return map[string]string{"go": "./client", "node": fmt.Sprintf("node %q", dir+"/client.js"), name: fmt.Sprintf("%q %q", python, dir+"/xds_client.py")}
+	return map[string]string{"go": strconv.Quote(client), "node": fmt.Sprintf("node %q", dir+"/client.js"), name: fmt.Sprintf("%q %q", python, dir+"/xds_client.py")}
 }
 
 type xdsClient struct {
@@ -66,7 +62,7 @@ type xdsClient struct {
 }
 
 func (s *sandbox) startXDSClient(name, command string) *xdsClient {
-	cmd := s.command(fmt.Sprintf("GRPC_XDS_BOOTSTRAP=xds.json exec %s 2>%s.log", command, name))
+	cmd := s.command(fmt.Sprintf("GRPC_XDS_BOOTSTRAP=xds.json exec %s 2>logs/%s.log", command, name))
 	input, inErr := cmd.StdinPipe()
 	output, outErr := cmd.StdoutPipe()
 	s.must(errors.Join(inErr, outErr, cmd.Start()))
@@ -96,7 +92,7 @@ func (s *sandbox) callAll(clients []*xdsClient, metadata string, allowed ...stri
 // converge calls until 30 results in a row are want for every client.
 func (s *sandbox) converge(clients []*xdsClient, metadata, want string, meanwhile ...string) {
 	s.Helper()
-	s.until("all calls result in "+want, func() bool {
+	systest.Until(s, "all calls to result in "+want, func() bool {
 		s.Helper()
 		for range 3 {
 			if slices.ContainsFunc(s.callAll(clients, metadata, append(meanwhile, want)...), func(r string) bool { return r != want }) {
@@ -119,7 +115,7 @@ func (s *sandbox) callDuring(clients []*xdsClient, script string, allowed ...str
 		done.Store(true)
 	})
 	s.Cleanup(running.Wait)
-	s.until(script+" exits", func() bool {
+	systest.Until(s, script+" to exit", func() bool {
 		s.Helper()
 		s.callAll(clients, "", allowed...)
 		return done.Load()

@@ -1,41 +1,24 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
-)
 
-// mustPrint runs a script and checks its exit code and output.
-func (s *sandbox) mustPrint(code int, text, script string) {
-	s.Helper()
-	cmd := s.command(script)
-	out, _ := cmd.CombinedOutput()
-	if got := cmd.ProcessState.ExitCode(); got != code || !strings.Contains(string(out), text) {
-		s.Errorf("%s: exit %d, want %d and %q:\n%s", script, got, code, text, out)
-	}
-}
+	"github.com/dodona-project/dodona/cmd/internal/systest"
+)
 
 func TestAccessGuide(t *testing.T) {
 	s := newSandbox(t, "curl")
-	page, err := os.ReadFile("../../../../docs/access.md")
-	s.must(err)
-	block := func(language string) string {
-		_, rest, _ := strings.Cut(string(page), "```"+language+"\n")
-		text, _, _ := strings.Cut(rest, "```")
-		return text
-	}
-	s.write("roles.yaml", block("yaml"))
-	s.run.Env = append(s.run.Env, "DONA_IDENTITY_ROLES_FILE=roles.yaml")
+	s.Write("roles.yaml", s.codeBlock("docs/access.md", "yaml"))
+	s.setenv("DONA_IDENTITY_ROLES_FILE=roles.yaml")
 	s.startMTLSHost("dashboard")
 	s.mustPrint(0, "viewer", "dona --identity id-dashboard whoami")
-	guide := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/").Replace(block("sh"))
+	guide := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/").Replace(s.codeBlock("docs/access.md", "sh"))
 	s.mustPrint(0, `"flag":"new-ui"`, guide+"umask 077; echo $DONA_API_TOKEN >token")
 
 	const ci = "dona --api-token-file token --ca-file $DONA_IDENTITY/bundle.pem --host $DONA_HTTP_LISTEN "
@@ -55,42 +38,40 @@ func TestAccessGuide(t *testing.T) {
 	cli := s.start("cli", "%s", ci+"status checkout --watch --json")
 	curl := s.start("curl", `curl -sN --http1.1 --cacert $DONA_IDENTITY/bundle.pem -H "Authorization: Bearer $(cat token)" `+
 		`--json '{"service":"checkout"}' https://$DONA_HTTP_LISTEN/dona.v1.ControlPlane/WatchStatus`)
-	cli.expectOutput("again")
-	curl.expectOutput("again")
+	cli.WaitForOutput("again")
+	curl.WaitForOutput("again")
 	s.sh("sleep 31; dona flag set checkout later --percent 1 --variant v2") // past the listener's read and write timeouts
-	curl.expectOutput("later")
+	curl.WaitForOutput("later")
 	s.sh(`dona token revoke $(dona token list | awk '$2 == "ci" {print $1}')`)
 	cli.expectExit(1)
-	cli.expectOutput("revoked")
-	curl.expectOutput(`{"error":{"code":"unauthenticated"`)
+	cli.WaitForOutput("revoked")
+	curl.WaitForOutput(`{"error":{"code":"unauthenticated"`)
 }
 
 func TestDeployerCannotObtainHostSecrets(t *testing.T) {
 	s := newSandbox(t, "curl")
 	const secret = "only-the-host-knows-this"
 	var leaks, probes, authenticated atomic.Int32
-	own := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	own := systest.Serve(t, func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/probe" || strings.Contains(fmt.Sprint(r.URL, r.Header), secret) {
 			leaks.Add(1)
 		}
 		probes.Add(1)
-	}))
-	defer own.Close()
+	})
 	// The configured backend is careless: it redirects, and it echoes the credential.
-	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	backend := "http://" + systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		credential := r.Header.Get("Authorization")
 		if credential == "Bearer "+secret {
 			authenticated.Add(1)
 		}
 		if strings.Contains(r.URL.Path, "redirect") {
-			http.Redirect(w, r, own.URL, http.StatusTemporaryRedirect)
+			http.Redirect(w, r, "http://"+own, http.StatusTemporaryRedirect)
 			return
 		}
 		fmt.Fprintf(w, `{"status":"success","data":{"resultType":"vector","result":[{"metric":{"echo":%q},"value":[1,"9"]}]}}`, credential)
-	}))
-	defer backend.Close()
+	})
 	s.sh("dona-host init cluster")
-	s.write("host.yaml", fmt.Sprintf(`data_dir: cluster/data
+	s.Write("host.yaml", fmt.Sprintf(`data_dir: cluster/data
 plugins:
   probe:
     http: {env: {PROBE_ALLOW: loopback}, secrets: {KEY: {env: KEY}}}
@@ -98,20 +79,19 @@ plugins:
     prometheus: {%[1]s}
     http-json: {%[1]s}
     webhook: {%[1]s, env: {WEBHOOK_HOSTS: 127.0.0.1, WEBHOOK_KEY: {env: KEY}}}
-`, `servers: [{url: "`+backend.URL+`/team", bearer_token: {env: KEY}}]`))
-	s.run.Env = append(s.run.Env, "DONA_IDENTITY=cluster/admin/operator", "KEY="+secret, "DONA_CHECK_INTERVAL=200ms")
+`, `servers: [{url: "`+backend+`/team", bearer_token: {env: KEY}}]`))
+	s.setenv("DONA_IDENTITY=cluster/admin/operator", "KEY="+secret, "DONA_CHECK_INTERVAL=200ms")
 	s.startHost("--config host.yaml")
-	s.enrol("web")
-	for _, variant := range []string{"v1", "v2"} {
-		s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --address %s", variant, own.Listener.Addr())
-	}
+	s.enroll("web")
+	s.register("v1", own)
+	s.register("v2", own)
 	s.expectEndpoints(2, 0)
 	s.sh("dona token create ci --role deployer --service web >token")
-	s.run.Env = append(s.run.Env, "DONA_API_TOKEN="+strings.TrimSpace(s.read("token")), "DONA_CA_FILE=id-web/bundle.pem", "DONA_HOST="+s.sh("echo -n $DONA_HTTP_LISTEN"))
+	s.setenv("DONA_API_TOKEN="+strings.TrimSpace(s.read("token")), "DONA_CA_FILE=id-web/bundle.pem", "DONA_HOST="+s.sh("echo -n $DONA_HTTP_LISTEN"))
 	rollout := func(want, queries string) {
 		t.Helper()
-		s.write("request", `{"service":"web","canary_variant":"v2","stable_variant":"v1","steps":[50,100],"step_seconds":600,"supersede":true,"analysis":[{"name":"q","max_value":1,`+
-			strings.NewReplacer("OWN", own.URL, "BACKEND", backend.URL).Replace(queries)+"}]}")
+		s.Write("request", `{"service":"web","canary_variant":"v2","stable_variant":"v1","steps":[50,100],"step_seconds":600,"supersede":true,"analysis":[{"name":"q","max_value":1,`+
+			strings.NewReplacer("OWN", "http://"+own, "BACKEND", backend).Replace(queries)+"}]}")
 		s.mustPrint(0, want, `curl -sS --cacert $DONA_CA_FILE -H "Authorization: Bearer $DONA_API_TOKEN" --json @request https://$DONA_HOST/dona.v1.ControlPlane/StartRollout | tee -a seen`)
 	}
 	rollout("permission_denied", `"query":"up","prometheus_url":"OWN/team"`)
@@ -122,15 +102,13 @@ plugins:
 	rollout("invalid_argument", `"provider":"http-json","config":{"url":"OWN","path":"$.a"}`)
 	s.mustPrint(1, "admin role", `dona policy set web --probe http --probe-config '{"path":"secret:KEY"}'`)
 	s.sh(`dona policy set web --probe http --probe-config '{"path":"/probe?$KEY"}'`)
-	s.until("the probe runs", func() bool { return probes.Load() > 0 })
+	systest.Until(s, "a probe", func() bool { return probes.Load() > 0 })
 
-	seen := func(text string) func() bool {
-		return func() bool { return strings.Contains(s.sh("dona status web --json | tee -a seen"), text) }
-	}
+	const status = "dona status web --json | tee -a seen"
 	rollout("{}", `"query":"up","prometheus_url":"BACKEND/team/redirect"`)
-	s.until("the redirect is rejected", seen("redirect outside"))
+	s.untilPrinted("redirect outside", status)
 	rollout("{}", `"query":"up","prometheus_url":"BACKEND/team"`)
-	s.until("the query rolls the canary back", seen("ROLLED_BACK"))
+	s.untilPrinted("ROLLED_BACK", status)
 	all := s.sh("dona attest fetch web --evidence --out report; find report seen -type f -exec cat {} +")
 	if strings.Contains(all, secret) || !strings.Contains(all, `"echo"`) || leaks.Load() > 0 || authenticated.Load() < 2 {
 		t.Errorf("%d leaked and %d authenticated requests; the deployer saw:\n%s", leaks.Load(), authenticated.Load(), all)

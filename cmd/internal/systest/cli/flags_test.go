@@ -1,46 +1,44 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
-	"fmt"
 	"os"
-	"path/filepath"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
-// installFlagPackages copies testdata/flags to the sandbox and installs its npm packages.
-func (s *sandbox) installFlagPackages() {
-	s.must(os.CopyFS(s.dir, os.DirFS("testdata/flags")))
-	npm := s.command("npm install --prefer-offline --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error")
-	npm.Env = nil // the developer's registry settings and cache
+var npmMu sync.Mutex
+
+// nodePackages installs the npm packages of a directory in testdata, unless they are
+// up to date, and returns its absolute path.
+func (s *sandbox) nodePackages(name string) string {
+	npmMu.Lock()
+	defer npmMu.Unlock()
+	dir := s.checkout("cmd/internal/systest/cli/testdata/" + name)
+	wanted, err := os.Stat(dir + "/package.json")
+	s.must(err)
+	if installed, err := os.Stat(dir + "/node_modules/.package-lock.json"); err == nil && installed.ModTime().After(wanted.ModTime()) {
+		return dir
+	}
+	npm := exec.Command("npm", "install", "--prefer-offline", "--ignore-scripts", "--no-fund", "--no-audit", "--no-package-lock", "--loglevel=error", "--prefix", dir)
 	if out, err := npm.CombinedOutput(); err != nil {
 		s.Skipf("missing tool: npm (npm install failed: %v: %.200s)", err, out)
 	}
-}
-
-// flagClient connects the Go SDK with the identity of the service web.
-func (s *sandbox) flagClient() *dona.Client {
-	source, err := svidfile.Open(filepath.Join(s.dir, "id-web"), svidfile.Options{})
-	s.must(err)
-	client, err := dona.Dial(s.Context(), s.host, dona.WithIdentity(source), dona.WithoutCache())
-	s.must(err)
-	s.Cleanup(func() { _ = client.Close(); _ = source.Close() })
-	return client
+	return dir
 }
 
 func (s *sandbox) registerVariants(client *dona.Client, variants ...string) {
 	for _, v := range variants {
-		registration, err := client.Register(s.Context(), dona.OwnEndpoint{Service: "web", ID: v, Variant: v, Address: s.freeAddress()})
-		s.must(err)
-		s.must(registration.Wait(s.Context()))
+		s.registerName(client, v, "", s.Address())
 	}
 }
 
@@ -48,23 +46,16 @@ func (s *sandbox) registerVariants(client *dona.Client, variants ...string) {
 func (s *sandbox) currentFlags(client *dona.Client) *dona.Service {
 	web := client.Service("web")
 	s.must(web.Ready(s.Context()))
-	s.until("the SDK is up to date", func() bool { return web.Status().Version == s.status().GetConfig().GetVersion() })
+	systest.Until(s, "the SDK to catch up", func() bool { return web.Status().Version == s.status().GetConfig().GetVersion() })
 	return web
-}
-
-func (s *sandbox) untilPrinted(text, script string) {
-	s.Helper()
-	s.until(script+" prints "+text, func() bool { return strings.Contains(s.sh("%s", script), text) })
 }
 
 func TestFlagsGuide(t *testing.T) {
 	s := newSandbox(t, "curl")
 	s.startMTLSHost("web")
-	s.registerVariants(s.flagClient(), "v1")
-	page, err := os.ReadFile("../../../../docs/flags.md")
-	s.must(err)
+	s.registerVariants(s.dial("web"), "v1")
 	var script string
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(s.page("docs/flags.md"), -1) {
 		script += block[1]
 	}
 	local := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/", "checkout", "web")
@@ -131,7 +122,7 @@ func TestValueFlagCommands(t *testing.T) {
 func TestRollbackCoversExtendedFlags(t *testing.T) {
 	s := newSandbox(t)
 	s.startMTLSHost("web")
-	client := s.flagClient()
+	client := s.dial("web")
 	s.registerVariants(client, "v1", "v2")
 	s.sh(`dona flag set web route --match '@unit = alice -> split v1=0,v2=1'
 		dona flag set web label --type string --default none --value v2 --percent 100 --require 'flag(route) in v2'
@@ -146,7 +137,7 @@ func TestRollbackCoversExtendedFlags(t *testing.T) {
 		pick, err := web.Pick(t.Context(), alice)
 		s.must(err)
 		pick.Cancel()
-		s.until(fmt.Sprint("the exposure to ", label, " is counted"), func() bool {
+		systest.Until(s, "an exposure to "+label, func() bool {
 			if e, err := web.Flag(t.Context(), "label", alice); e.Value.Text("") != label || pick.Endpoint.Variant != variant {
 				t.Fatalf("variant %s, label %+v, %v; want %s and %s", pick.Endpoint.Variant, e, err, variant, label)
 			}

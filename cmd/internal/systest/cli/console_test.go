@@ -1,24 +1,23 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/spawn/spawntest"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 // TestConsole runs the browser tests, which start their own host and share one Chromium.
 func TestConsole(t *testing.T) {
 	s := newSandbox(t, "chromium", "node")
-	web, err := filepath.Abs("../../../../host/console")
-	s.must(err)
+	web := s.checkout("host/console")
 	if _, err := os.Stat(filepath.Join(web, "node_modules/playwright-core")); err != nil {
 		t.Skip("missing tool: playwright-core")
 	}
-	plugin := filepath.Join(spawntest.Build(t, "cmd/dona/internal/e2e/testdata/markup"), "markup")
-	s.run.Env = append(s.run.Env, "TEST_WEB="+web, "TEST_PLUGIN="+plugin, "TEST_PROXY="+s.freeAddress())
+	plugin := systest.Build(t, "cmd/internal/systest/cli/testdata/markup")
+	s.setenv("TEST_WEB="+web, "TEST_PLUGIN="+plugin, "TEST_PROXY="+s.Address())
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/console.test.js"`))
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -201,8 +200,8 @@ func (c unleashCase) expects(e dona.Evaluation) bool {
 // storeUnleash applies an event with the CLI and records the errors of rejected features.
 func (s *sandbox) storeUnleash(service string, event unleashEvent, rejected map[string]string) {
 	run := func(args ...string) (failure string) {
-		cmd := exec.CommandContext(s.Context(), filepath.Join(s.dir, "bin/dona"), append(args, "--timeout=1m")...)
-		cmd.Dir, cmd.Env = s.dir, s.run.Env
+		cmd := s.command(`exec dona --timeout=1m "$@"`)
+		cmd.Args = slices.Concat(cmd.Args, []string{"bash"}, args)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Sprintf("%v: %s", err, out)
 		}
@@ -233,10 +232,10 @@ func (s *sandbox) storeUnleash(service string, event unleashEvent, rejected map[
 // A case whose flag is rejected does not count as passed, even if it expects "off".
 func TestUnleashSpecification(t *testing.T) {
 	s := newSandbox(t, "node", "npm")
-	s.installFlagPackages()
+	packages := s.nodePackages("flags")
 	s.startMTLSHost("web")
-	client := s.flagClient()
-	files, err := filepath.Glob(filepath.Join(s.dir, "node_modules/@unleash/client-specification/specifications/[0-9]*.json"))
+	client := s.dial("web")
+	files, err := filepath.Glob(filepath.Join(packages, "node_modules/@unleash/client-specification/specifications/[0-9]*.json"))
 	s.must(err)
 	want := map[string]int{
 		"passed": 265,

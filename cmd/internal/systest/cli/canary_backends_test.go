@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -43,19 +43,19 @@ type rig struct {
 
 func newRig(s *sandbox) *rig {
 	s.startMTLSHost("edge")
-	r := &rig{sandbox: s, admin: s.api("cluster/admin/operator"), edgeAPI: s.api("id-edge"), proxy: s.freeAddress()}
+	r := &rig{sandbox: s, admin: s.api("cluster/admin/operator"), edgeAPI: s.api("id-edge"), proxy: s.Address()}
 	r.client = s.dial("edge")
 	sample := httptest.NewTLSServer(nil) // all httptest servers have this certificate
 	defer sample.Close()
 	r.upstreamTLS = &tls.Config{RootCAs: sample.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, ServerName: "example.com"}
-	s.write("upstream.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sample.Certificate().Raw})))
+	s.Write("upstream.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sample.Certificate().Raw})))
 	// Without an upstream timeout, a hang is visible only as waiting or departing callers.
 	s.start("proxy", "dona proxy --identity id-edge --listen %s --upstream-timeout 0 --upstream-ca upstream.pem --upstream-server-name example.com", r.proxy)
 	return r
 }
 
 func (s *sandbox) identity(dir string) identity.Source {
-	source, err := svidfile.Open(filepath.Join(s.dir, dir), svidfile.Options{})
+	source, err := svidfile.Open(s.Path(dir), svidfile.Options{})
 	s.must(err)
 	s.Cleanup(func() { _ = source.Close() })
 	return source
@@ -92,7 +92,7 @@ type trial struct {
 func (r *rig) newTrial(t *testing.T, service string) *trial {
 	own := *r.sandbox
 	own.T = t
-	own.enrol(service)
+	own.enroll(service)
 	tr := &trial{sandbox: &own, rig: r, ctx: t.Context(), service: service}
 	t.Cleanup(func() { t.Log(tr.status().GetRollout().GetReason()) })
 	return tr
@@ -104,28 +104,26 @@ func (t *trial) status() *donav1.StatusReply {
 	return st
 }
 
-func (t *trial) live() bool { return !render.Ended(t.status().GetRollout().GetState()) }
+func finished(state donav1.RolloutStatus_State) bool {
+	return slices.Contains([]donav1.RolloutStatus_State{donav1.RolloutStatus_STATE_PROMOTED, donav1.RolloutStatus_STATE_ROLLED_BACK,
+		donav1.RolloutStatus_STATE_ABORTED, donav1.RolloutStatus_STATE_SUPERSEDED}, state)
+}
+
+func (t *trial) live() bool { return !finished(t.status().GetRollout().GetState()) }
 
 // await polls, within the host's rate limit, until ok or the end of the rollout.
 func (t *trial) await(what string, ok func(*donav1.StatusReply) bool) {
 	t.Helper()
-	t.until(what, func() bool {
-		pause(t.ctx, 400*time.Millisecond)
+	systest.Until(t, what, func() bool {
+		time.Sleep(250 * time.Millisecond)
 		st := t.status()
-		return ok(st) || render.Ended(st.GetRollout().GetState())
+		return ok(st) || finished(st.GetRollout().GetState())
 	})
 }
 
 func (t *trial) approve() {
-	t.await("the step awaits approval", func(st *donav1.StatusReply) bool { return st.GetRollout().GetAwaitingApproval() })
+	t.await("the step to need approval", func(st *donav1.StatusReply) bool { return st.GetRollout().GetAwaitingApproval() })
 	t.sh("dona rollout approve %s", t.service)
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // backend is a registered endpoint that serves HTTP and gRPC over TLS.
@@ -153,7 +151,7 @@ func (t *trial) serve(id string, f fault) *backend {
 	}))
 	// Not an ephemeral port: another trial must not inherit it once it is closed.
 	t.must(b.server.Listener.Close())
-	listener, err := net.Listen("tcp", t.freeAddress())
+	listener, err := net.Listen("tcp", t.Address())
 	t.must(err)
 	b.server.Listener, b.server.EnableHTTP2, b.server.Config.ErrorLog = listener, true, log.New(io.Discard, "", 0)
 	b.server.Config.BaseContext = func(net.Listener) context.Context { return t.ctx }

@@ -1,11 +1,9 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"fmt"
-	"os"
-	"strings"
 	"testing"
 )
 
@@ -23,13 +21,9 @@ http {
 
 func TestBehindNginx(t *testing.T) {
 	s := newSandbox(t, "nginx", "openssl", "curl")
-	page, err := os.ReadFile("../../../../docs/access.md")
-	s.must(err)
-	_, location, _ := strings.Cut(string(page), "```nginx\n")
-	location, _, _ = strings.Cut(location, "```")
 	s.startMTLSHost()
-	documented, noGRPC, noHTTP2 := s.freeAddress(), s.freeAddress(), s.freeAddress()
-	s.write("nginx.conf", fmt.Sprintf(reverseProxyConfig, documented, location, noGRPC, noHTTP2))
+	documented, noGRPC, noHTTP2 := s.Address(), s.Address(), s.Address()
+	s.Write("nginx.conf", fmt.Sprintf(reverseProxyConfig, documented, s.codeBlock("docs/access.md", "nginx"), noGRPC, noHTTP2))
 	s.sh(`umask 077; dona token create ci --role admin >token; sed -i "s/HOST/$DONA_HTTP_LISTEN/" nginx.conf
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=front -addext subjectAltName=IP:127.0.0.1 -keyout front.key -out front.pem`)
 	s.start("nginx", "nginx -e stderr -p $PWD -c nginx.conf")

@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"crypto/hmac"
@@ -9,15 +9,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 const (
@@ -35,14 +33,11 @@ type mailbox struct {
 
 func (s *sandbox) newMailbox() *mailbox {
 	m := &mailbox{s: s}
-	server := httptest.NewServer(m)
-	s.Cleanup(server.Close)
-	page, err := os.ReadFile("../../../../docs/notifications.md")
-	s.must(err)
-	s.write("notifications.yaml", strings.NewReplacer("yaml\n", "", "checkout", "web").Replace(strings.Split(string(page), "```")[1]))
-	s.write("webhook.url", server.URL+webhookPath+"\n")
-	s.write("webhook.key", base64.StdEncoding.EncodeToString([]byte(webhookKey))+"\n")
-	s.run.Env = append(s.run.Env, "DONA_NOTIFICATIONS_FILE=notifications.yaml", "SLACK_WEBHOOK_URL="+server.URL+webhookPath+"/slack")
+	url := "http://" + systest.Serve(s, m.ServeHTTP) + webhookPath
+	s.Write("notifications.yaml", strings.ReplaceAll(s.codeBlock("docs/notifications.md", "yaml"), "checkout", "web"))
+	s.Write("webhook.url", url+"\n")
+	s.Write("webhook.key", base64.StdEncoding.EncodeToString([]byte(webhookKey))+"\n")
+	s.setenv("DONA_NOTIFICATIONS_FILE=notifications.yaml", "SLACK_WEBHOOK_URL="+url+"/slack")
 	return m
 }
 
@@ -67,7 +62,7 @@ func (m *mailbox) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 
 func (m *mailbox) await(in *sync.Map, text string) (found string) {
 	m.s.Helper()
-	m.s.until("a notification contains "+text, func() bool {
+	systest.Until(m.s, "a notification with "+text, func() bool {
 		for key := range in.Range {
 			if found = key.(string); strings.Contains(found, text) {
 				return true
@@ -80,16 +75,9 @@ func (m *mailbox) await(in *sync.Map, text string) (found string) {
 
 // registerIdleVariants keeps v1 and v2 of web registered. They receive no traffic.
 func (s *sandbox) registerIdleVariants() {
-	for _, variant := range []string{"v1", "v2"} {
-		s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --address %s", variant, s.idleServer())
-	}
+	s.register("v1", systest.Serve(s, http.NotFound))
+	s.register("v2", systest.Serve(s, http.NotFound))
 	s.expectEndpoints(2, 0)
-}
-
-func (s *sandbox) idleServer() string {
-	server := httptest.NewServer(http.NotFoundHandler())
-	s.Cleanup(server.Close)
-	return server.Listener.Addr().String()
 }
 
 // post calls the JSON API as the operator.
@@ -109,15 +97,15 @@ func TestNotificationsSurviveAKill(t *testing.T) {
 	t.Run("failover", func(t *testing.T) {
 		s := newSandbox(t, "curl", "redis-server")
 		m := s.newMailbox()
-		redis := "redis://" + redistest.Start(t, redistest.Safe...).Addr
+		redis := "redis://" + s.startRedis().Address + " --redis-password-file $DONA_REDIS_PASSWORD_FILE"
 		s.sh("dona-host init cluster --store %s", redis)
-		s.run.Env = append(s.run.Env, "DONA_IDENTITY=cluster/admin/operator")
+		s.setenv("DONA_IDENTITY=cluster/admin/operator")
 		first := s.startHost("--config cluster/dona.yaml")
-		first.expectOutput("notify/ops")
-		s.enrol("web")
+		first.WaitForOutput("notify/ops")
+		s.enroll("web")
 		s.sh("mkdir -m 700 keys; cp -a cluster/data/ca cluster/data/attestation.key keys; dona-host init b --join keys --store %s", redis)
 		s.start("second", "dona-host --config b/dona.yaml --grpc-listen %s --http-listen %s --bootstrap-listen %s",
-			s.freeAddress(), s.freeAddress(), s.freeAddress()).expectOutput("serving")
+			s.Address(), s.Address(), s.Address()).WaitForOutput("serving")
 		m.killDuringDelivery(first, func() {})
 	})
 }
@@ -139,8 +127,8 @@ func (m *mailbox) killDuringDelivery(host *process, restart func()) {
 	s.post("ControlPlane/ControlRollout", `{"service":"web","action":"ACTION_PROMOTE_ALL"}`)
 
 	host.signal(syscall.SIGKILL)
-	s.until("the host exits", host.exited)
-	s.mustPrint(1, "", fmt.Sprintf(`grep -rF -e %s -e "$(cat webhook.key)" cluster *.log`, webhookPath))
+	host.expectExit(-1)
+	s.mustPrint(1, "", fmt.Sprintf(`grep -rF -e %s -e "$(cat webhook.key)" cluster logs`, webhookPath))
 	m.hanging.Store(false)
 	restart()
 	s.Log(m.await(&m.accepted, `{"id":"`+id+`","type":"rollout.rollback"`))

@@ -1,11 +1,11 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
-	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -19,9 +19,7 @@ var (
 // with only the ports changed. Every command must succeed, unless its comment says
 // "exits 1", and each "# prints TEXT" must be found in that command's output.
 func (s *sandbox) runWalkthrough(page, section string) {
-	raw, err := os.ReadFile("../../../../" + page)
-	s.must(err)
-	text := string(raw)
+	text := s.page(page)
 	if section != "" {
 		_, text, _ = strings.Cut(text, "\n## "+section+"\n")
 		text, _, _ = strings.Cut(text, "\n## ")
@@ -29,7 +27,7 @@ func (s *sandbox) runWalkthrough(page, section string) {
 	ports := map[string]string{"7600": strings.TrimPrefix(s.host, "127.0.0.1:")}
 	text = documentedPort.ReplaceAllStringFunc(text, func(port string) string {
 		if ports[port] == "" {
-			ports[port] = s.freePort()
+			ports[port] = s.port()
 		}
 		return ports[port]
 	})
@@ -52,17 +50,21 @@ func (s *sandbox) runWalkthrough(page, section string) {
 	if len(want) == 0 {
 		s.Fatalf("%s has no command with an expected output", page)
 	}
-	s.write("walkthrough.sh", script.String())
+	s.Write("walkthrough.sh", script.String())
 	p := s.start("walkthrough", "bash -e walkthrough.sh")
+	if group := p.PID(); group != 0 {
+		p.Wait()
+		_ = syscall.Kill(-group, syscall.SIGKILL) // fails unless the script left background jobs
+	}
 	p.expectExit(0)
-	s.Log(s.read(p.log))
-	outputs := strings.Split(s.read(p.log), marker)
+	s.Log(p.Output())
+	outputs := strings.Split(p.Output(), marker)
 	for i, text := range want {
 		if got := outputs[2*i+1]; !strings.Contains(got, text) {
 			s.Errorf("%s promises %q, but the command printed:%s", page, text, got)
 		}
 	}
-	s.run.NoProcess(s.T)
+	s.expectNoProcesses()
 }
 
 func TestReadmeWalkthrough(t *testing.T) {

@@ -1,31 +1,31 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // wrappedServer registers a script that runs setup and a server, and exits with 7 if the server dies.
 func (s *sandbox) wrappedServer(variant, flags, setup string) *process {
-	port := s.freePort()
-	s.write(variant+".sh", setup+"\npython3 -m http.server -b 127.0.0.1 "+port+" &\necho $! >server.pid; echo $$ >wrapper.pid\nwhile :; do wait $!; [ -e /proc/$! ] || exit 7; done")
+	port := s.port()
+	s.Write(variant+".sh", setup+"\npython3 -m http.server -b 127.0.0.1 "+port+" &\necho $! >server.pid; echo $$ >wrapper.pid\nwhile :; do wait $!; [ -e /proc/$! ] || exit 7; done")
 	p := s.start(variant, "dona register web --variant %s --address 127.0.0.1:%s %s -- bash %[1]s.sh", variant, port, flags)
-	p.expectOutput("endpoint registered")
+	p.WaitForOutput("endpoint registered")
 	return p
 }
 
 func (s *sandbox) expectServerGone() {
 	s.Helper()
-	s.until("the server and its wrapper exit", func() bool { return !spawn.Alive(s.pid("server.pid")) && !spawn.Alive(s.pid("wrapper.pid")) })
+	systest.Until(s, "the server and its wrapper to exit", func() bool { return !spawn.Alive(s.pid("server.pid")) && !spawn.Alive(s.pid("wrapper.pid")) })
 }
 
 // openCall starts a call to web and returns the function that finishes it.
@@ -34,7 +34,7 @@ func (s *sandbox) openCall() (finish func()) {
 	s.must(err)
 	s.Cleanup(func() { _ = c.Close() })
 	var pick dona.Pick
-	s.until("an endpoint is picked", func() bool {
+	systest.Until(s, "an endpoint", func() bool {
 		pick, err = c.Service("web").Pick(s.Context(), dona.Request{})
 		return err == nil
 	})
@@ -44,27 +44,26 @@ func (s *sandbox) openCall() (finish func()) {
 func TestRegisterFollowsHealthAcrossHostOutages(t *testing.T) {
 	s := newSandbox(t)
 	var healthy atomic.Bool
-	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	app := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if !healthy.Load() || r.URL.Path != "/healthz" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-	}))
-	defer app.Close()
-	p := s.start("register", "dona register web --variant v1 --region eu --address %s --health /healthz --health-interval 100ms", app.Listener.Addr())
-	p.expectOutput("status 503")
+	})
+	p := s.start("register", "dona register web --variant v1 --region eu --address %s --health /healthz --health-interval 100ms", app)
+	p.WaitForOutput("status 503")
 	host := s.startHost("--dev")
 	if got := s.status().GetConfig().GetEndpoints(); len(got) > 0 {
 		t.Fatalf("registered before it was healthy: %v", got)
 	}
 	healthy.Store(true)
 	s.expectEndpoints(1, 0)
-	if e := s.status().Config.Endpoints[0]; e.Id != app.Listener.Addr().String() || e.Region != "eu" || e.Variant != "v1" {
+	if e := s.status().Config.Endpoints[0]; e.Id != app || e.Region != "eu" || e.Variant != "v1" {
 		t.Errorf("registered %v", e)
 	}
 	host.signal(syscall.SIGKILL)
 	host.expectExit(-1)
 	healthy.Store(false)
-	p.expectOutput("unhealthy")
+	p.WaitForOutput("unhealthy")
 	s.startHost("--dev")
 	s.expectEndpoints(0, 1)
 	healthy.Store(true)
@@ -79,16 +78,16 @@ func TestRegisterDrainsBeforeSignallingTheCommand(t *testing.T) {
 	s.startHost("--dev")
 	p := s.wrappedServer("v1", "--drain-timeout 1h", "trap 'echo reloaded' HUP; trap 'echo signalled; exit 0' INT TERM")
 	p.signal(syscall.SIGHUP)
-	p.expectOutput("reloaded")
+	p.WaitForOutput("reloaded")
 	finish := s.openCall()
 	p.signal(syscall.SIGINT)
 	s.expectEndpoints(0, 1)
 	s.sh("sleep 7") // longer than the grace period for unconfirmed clients
-	if strings.Contains(s.read(p.log), "signalled") {
+	if strings.Contains(p.Output(), "signalled") {
 		t.Fatal("the command was signalled with a call in flight")
 	}
 	finish()
-	p.expectOutput("signalled")
+	p.WaitForOutput("signalled")
 	p.expectExit(0)
 	s.expectServerGone()
 }
@@ -102,7 +101,7 @@ func TestRegisterLeavesNoProcesses(t *testing.T) {
 			s.openCall()
 			for _, stage := range []string{"draining", "stopping the command", "killing the command"} {
 				p.signal(syscall.SIGTERM)
-				p.expectOutput(stage)
+				p.WaitForOutput(stage)
 			}
 			p.expectExit(137)
 		},
@@ -110,7 +109,7 @@ func TestRegisterLeavesNoProcesses(t *testing.T) {
 			p := s.wrappedServer("v1", "--drain-timeout 200ms --stop-timeout 200ms", ignoreTERM)
 			s.openCall()
 			p.signal(syscall.SIGTERM)
-			p.expectOutput("--drain-timeout expired")
+			p.WaitForOutput("--drain-timeout expired")
 			p.expectExit(137)
 		},
 		"stopped command": func(s *sandbox) {
@@ -141,7 +140,7 @@ func TestCrashLoopIsRolledBack(t *testing.T) {
 	s.wrappedServer("v1", "", "")
 	p := s.wrappedServer("v2", "", "")
 	rollout := s.start("rollout", "dona rollout start web --canary v2 --stable v1 --step 5m --max-crashes 1 --watch")
-	s.until("the canary has weight", func() bool { return s.status().GetRollout().GetStepPercent() > 0 })
+	systest.Until(s, "the canary to have weight", func() bool { return s.status().GetRollout().GetStepPercent() > 0 })
 	p.signal(syscall.SIGTERM)
 	p.expectExit(0)
 	if n := s.status().GetRollout().GetCanaryCrashes(); n != 0 {
@@ -150,9 +149,9 @@ func TestCrashLoopIsRolledBack(t *testing.T) {
 	p = s.wrappedServer("v2", "", "")
 	s.must(syscall.Kill(s.pid("server.pid"), syscall.SIGKILL))
 	p.expectExit(7)
-	s.until("the crash is counted", func() bool { return s.status().GetRollout().GetCanaryCrashes() == 1 })
-	s.start("startup", "dona register web --variant v2 --address %s -- bash -c 'exit 9'", s.freeAddress()).expectExit(9)
-	rollout.expectOutput("ROLLED_BACK")
+	systest.Until(s, "the crash to be counted", func() bool { return s.status().GetRollout().GetCanaryCrashes() == 1 })
+	s.start("startup", "dona register web --variant v2 --address %s -- bash -c 'exit 9'", s.Address()).expectExit(9)
+	rollout.WaitForOutput("ROLLED_BACK")
 }
 
 func TestRegisterRejectsMisconfigurationBeforeRunningTheCommand(t *testing.T) {
@@ -162,9 +161,9 @@ func TestRegisterRejectsMisconfigurationBeforeRunningTheCommand(t *testing.T) {
 		t.Helper()
 		p := s.start("register", "env DONA_IDENTITY=%s dona register web --variant v1 --address %s -- bash -c 'exit 99'", identity, address)
 		p.expectExit(code)
-		p.expectOutput(message)
+		p.WaitForOutput(message)
 	}
-	address := s.freeAddress()
+	address := s.Address()
 	rejected("", address, 3, "requires mTLS")
 	rejected("id-other", address, 3, "cannot register endpoints of web")
 	rejected("cluster/admin/operator", address, 3, "cannot register endpoints of web")
@@ -178,7 +177,7 @@ func TestRegisterRejectsMisconfigurationBeforeRunningTheCommand(t *testing.T) {
 
 	host.signal(syscall.SIGTERM)
 	host.expectExit(0)
-	s.run.Env = append(s.run.Env, "DONA_IDENTITY=")
+	s.setenv("DONA_IDENTITY=")
 	s.startHost("--dev")
 	rejected("id-web", address, 3, "does not use TLS")
 }

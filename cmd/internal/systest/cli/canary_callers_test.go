@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
@@ -136,14 +137,16 @@ func (t *trial) generate(sc scenario, call caller) (stop func()) {
 		call(ctx, kind)
 	}
 	running.Go(func() {
-		for i := 0; ctx.Err() == nil; i++ {
+		for i := 0; ; i++ {
 			kind := plain
 			if len(sc.calls) > 0 {
 				kind = sc.calls[i%len(sc.calls)]
 			}
 			slots <- struct{}{}
 			running.Go(func() { one(kind) })
-			pause(ctx, cmp.Or(sc.interval, 50*time.Millisecond))
+			if delay.Sleep(ctx, cmp.Or(sc.interval, 50*time.Millisecond)) != nil {
+				return
+			}
 		}
 	})
 	return func() {

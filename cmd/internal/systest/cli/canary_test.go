@@ -1,12 +1,14 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"fmt"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 const nginxConfig = `daemon off;
@@ -36,33 +38,33 @@ func TestCanaryOfUnmodifiedApplicationsUnderMTLS(t *testing.T) {
 	s.startMTLSHost("web", "edge")
 	register := func(variant, address, command string) *process {
 		p := s.start(variant, "dona register web --identity id-web --variant %s --address %s -- %s", variant, address, command)
-		p.expectOutput("endpoint registered")
+		p.WaitForOutput("endpoint registered")
 		return p
 	}
 	nginx := func(variant string) *process {
-		address := s.freeAddress()
-		s.write(variant+".conf", fmt.Sprintf(nginxConfig, variant, address))
+		address := s.Address()
+		s.Write(variant+".conf", fmt.Sprintf(nginxConfig, variant, address))
 		return register(variant, address, "nginx -e stderr -p $PWD -c "+variant+".conf")
 	}
 	v1 := nginx("v1")
 	s.sh("dona policy set web --hold-new-variants")
-	front := s.freeAddress()
+	front := s.Address()
 	s.start("proxy", "dona proxy --identity id-edge --service web --listen %s --upstream-timeout 3s", front)
-	s.until("the proxy serves", func() bool { return s.command("curl -fs http://"+front).Run() == nil })
-	s.write("traffic.sh", trafficScript)
+	systest.Until(s, "the proxy", func() bool { status, _ := systest.Get("http://" + front); return status == 200 })
+	s.Write("traffic.sh", trafficScript)
 	stopTraffic := func(p *process) map[string]int {
-		s.write("stop", "")
+		s.Write("stop", "")
 		p.expectExit(0)
 		responses := map[string]int{}
-		for line := range strings.Lines(s.read(p.log)) {
+		for line := range strings.Lines(p.Output()) {
 			responses[strings.TrimSpace(line)]++
 		}
-		t.Logf("%s: %v", p.log, responses)
+		t.Logf("%s: %v", p.Name, responses)
 		return responses
 	}
 
 	traffic := s.start("promotion-traffic", "bash traffic.sh %s", front)
-	port := s.freePort()
+	port := s.port()
 	s.sh("mkdir v2; printf v2 >v2/index.html")
 	register("v2", "127.0.0.1:"+port, "python3 -m http.server -b 127.0.0.1 -d v2 "+port)
 	s.start("promotion", "dona rollout start web --canary v2 --stable v1 --steps 50,100 --step 2s --gate sequential --watch").expectExit(0)
@@ -77,13 +79,13 @@ func TestCanaryOfUnmodifiedApplicationsUnderMTLS(t *testing.T) {
 	traffic = s.start("rollback-traffic", "bash traffic.sh %s", front)
 	v3 := nginx("v3")
 	rollout := s.start("rollback", "dona rollout start web --canary v3 --stable v2 --steps 50,100 --step 5m --gate sequential --watch")
-	traffic.expectOutput("v3 200")
+	traffic.WaitForOutput("v3 200")
 	s.must(syscall.Kill(-s.pid("v3.pid"), syscall.SIGSTOP))
 	rollout.expectExit(1)
-	rollout.expectOutput("ROLLED_BACK")
-	t.Log(s.read(rollout.log))
+	rollout.WaitForOutput("ROLLED_BACK")
+	t.Log(rollout.Output())
 	stopTraffic(traffic)
-	s.until("the proxy applies the rollback", func() bool { return s.status().GetWatchers().GetOnCurrentVersion() == 1 })
+	systest.Until(s, "the proxy to apply the rollback", func() bool { return s.status().GetWatchers().GetOnCurrentVersion() == 1 })
 	if got := s.sh("curl -s 'http://%s/?[1-50]'", front); got != strings.Repeat("v2", 50) {
 		t.Errorf("responses after the rollback: %s", got)
 	}

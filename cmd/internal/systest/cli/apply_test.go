@@ -1,33 +1,24 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 func TestDeclarativeGuide(t *testing.T) {
 	s := newSandbox(t)
-	page, err := os.ReadFile("../../../../docs/declarative.md")
-	s.must(err)
-	_, example, _ := strings.Cut(string(page), "```yaml\n")
-	example, _, _ = strings.Cut(example, "```")
+	example := s.codeBlock("docs/declarative.md", "yaml")
 	s.sh("mkdir -p config/team config/.git; echo broken >config/.git/ignored.yaml")
-	s.write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
-	backend := httptest.NewServer(http.NotFoundHandler())
-	defer backend.Close()
-	register := func(variant string) *process {
-		p := s.start(variant, "dona --identity id-web register web --id %[1]s --variant %[1]s --region eu-west --address %s", variant, backend.Listener.Addr())
-		p.expectOutput("endpoint registered")
-		return p
-	}
+	s.Write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
+	backend := systest.Serve(t, http.NotFound) + " --region eu-west"
 	s.startMTLSHost("web")
-	register("v1")
+	s.register("v1", backend)
 
 	s.mustPrint(5, "+ gate: sequential", "dona diff -f config")
 	s.mustPrint(0, "web: applied", "dona apply -f config --wait --reason commit-1a2b3c")
@@ -48,17 +39,17 @@ func TestDeclarativeGuide(t *testing.T) {
 	}
 
 	for exit, c := range []struct{ variant, action, state string }{{"v2", "promote --all", "PROMOTED"}, {"v3", "rollback", "ROLLED_BACK"}} {
-		register(c.variant)
+		s.register(c.variant, backend)
 		s.sh("sed -i 's/^variant:.*/variant: %s/' web.yaml", c.variant)
 		waiting := s.start("apply-"+c.variant, "%s", ci+"web.yaml")
-		waiting.expectOutput("PROGRESSING")
+		waiting.WaitForOutput("PROGRESSING")
 		s.sh("dona rollout %s web", c.action)
 		waiting.expectExit(exit)
-		waiting.expectOutput(c.state)
+		waiting.WaitForOutput(c.state)
 	}
 	s.mustPrint(1, "was rolled back and is not restarted", ci+"web.yaml")
 
-	v4 := register("v4")
+	v4 := s.register("v4", backend)
 	s.sh("sed 's/^variant:.*/variant: v4/' web.yaml | dona apply -f -; sed -i 's/^variant:.*/variant: v2/' web.yaml")
 	s.mustPrint(5, "aborts the rollout of v4", "dona diff -f web.yaml")
 	s.mustPrint(3, "apply with --supersede", ci+"web.yaml")
@@ -66,11 +57,11 @@ func TestDeclarativeGuide(t *testing.T) {
 
 	// Without a stable endpoint, the abort is deferred and must not pass for done.
 	s.sh("sed -i 's/^variant:.*/variant: v4/' web.yaml; dona rollout weights web v4=100")
-	register("v5")
+	s.register("v5", backend)
 	s.sh("sed 's/^variant:.*/variant: v5/' web.yaml | dona apply -f -")
 	s.untilPrinted("PROGRESSING", "dona status web")
 	v4.signal(syscall.SIGTERM)
-	s.until("v4 exits", v4.exited)
+	v4.Wait()
 	for range 2 {
 		s.mustPrint(1, "only when it can serve", ci+"web.yaml --supersede")
 	}

@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"encoding/json"
@@ -14,6 +14,7 @@ import (
 
 	of "github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
 )
 
@@ -69,18 +70,16 @@ func TestOFREPProtocol(t *testing.T) {
 
 func TestOFREPSurvivesStoreOutage(t *testing.T) {
 	s := newSandbox(t, "curl", "redis-server")
-	port := s.freePort()
-	redis := s.start("redis", "redis-server --port %s --bind 127.0.0.1 --save '' --appendonly yes --appendfsync always", port)
-	redis.expectOutput("Ready to accept")
+	redis := s.startRedis()
 	s.sh("dona-host init cluster")
-	s.run.Env = append(s.run.Env, "DONA_IDENTITY=cluster/admin/operator", "DONA_STORE=redis://127.0.0.1:"+port)
+	s.setenv("DONA_IDENTITY=cluster/admin/operator", "DONA_STORE=redis://"+redis.Address)
 	s.startHost("--config cluster/dona.yaml")
-	s.until("the flag and token are stored", func() bool { return s.command(ofrepSetup).Run() == nil })
+	systest.Eventually(t, func() error { return s.command(ofrepSetup).Run() })
 	const evaluate = ofrepFlags + "/dark" + ofrepSwiss
 	s.untilPrinted("TARGETING_MATCH", evaluate)
-	redis.signal(syscall.SIGSTOP)
+	redis.Signal(syscall.SIGSTOP)
 	s.untilPrinted(`"value":true,"variant":"true","reason":"STALE"`, evaluate)
-	redis.signal(syscall.SIGCONT)
+	redis.Signal(syscall.SIGCONT)
 	s.untilPrinted("TARGETING_MATCH", evaluate)
 }
 
@@ -132,9 +131,9 @@ func generateFlagCases(n int) []flagCase {
 
 func TestNodeProviderAgreesWithGoSDK(t *testing.T) {
 	s := newSandbox(t, "node", "npm")
-	s.installFlagPackages()
+	packages := s.nodePackages("flags")
 	s.startMTLSHost("web")
-	client := s.flagClient()
+	client := s.dial("web")
 	s.registerVariants(client, "v1", "v2")
 	s.sh("%s", `dona segment set web staff --match 'email ends_with/i @example.com and ip cidr 10.0.0.0/8' --match '@unit ends_with 77'
 		dona flag set web dark --type bool --percent 33.33 --match 'segment(staff) -> true' --match 'beta = true and not country in/i CH -> true'
@@ -159,8 +158,8 @@ func TestNodeProviderAgreesWithGoSDK(t *testing.T) {
 	}
 	encoded, err := json.Marshal(cases)
 	s.must(err)
-	s.write("cases.json", string(encoded))
-	s.sh(`NODE_EXTRA_CA_CERTS=id-web/bundle.pem node evaluate.js https://$DONA_HTTP_LISTEN/services/web "$(dona token create app --role evaluator --service web)"`)
+	s.Write("cases.json", string(encoded))
+	s.sh(`NODE_EXTRA_CA_CERTS=id-web/bundle.pem node %q https://$DONA_HTTP_LISTEN/services/web "$(dona token create app --role evaluator --service web)"`, packages+"/evaluate.js")
 	s.must(json.Unmarshal([]byte(s.read("results.json")), &got))
 	outcomes := map[string]int{}
 	for i, c := range cases {

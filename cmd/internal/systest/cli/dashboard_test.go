@@ -1,35 +1,32 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // TestDashboardAndAlerts has Prometheus scrape a host whose canary fails.
 func TestDashboardAndAlerts(t *testing.T) {
 	s := newSandbox(t, "curl", "prometheus", "promtool")
-	deploy, err := filepath.Abs("../../../../examples/deploy")
-	s.must(err)
-	s.must(os.Symlink(deploy, filepath.Join(s.dir, "deploy")))
+	s.must(os.Symlink(s.checkout("examples/deploy"), s.Path("deploy")))
 	s.sh("promtool test rules deploy/prometheus/alerts_test.yml")
 
 	m := s.newMailbox()
 	s.startMTLSHost("web")
 	s.sh("dona token create prometheus --role viewer >token")
-	s.write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
+	s.Write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [deploy/prometheus/alerts.yml]
 scrape_configs:
   - job_name: dodona
@@ -38,7 +35,7 @@ scrape_configs:
     authorization: {credentials_file: token}
     static_configs: [{targets: [%q]}]
 `, s.sh("echo -n $DONA_HTTP_LISTEN")))
-	address := s.freeAddress()
+	address := s.Address()
 	s.start("prometheus", "prometheus --config.file prometheus.yml --storage.tsdb.path tsdb --web.listen-address %s", address)
 	s.registerIdleVariants()
 	s.post("ControlPlane/StartRollout", `{"service":"web","canary_variant":"v2","stable_variant":"v1","steps":[25,100],"step_seconds":600,"min_requests":10}`)
@@ -49,7 +46,7 @@ scrape_configs:
 	queries = append(queries, regexp.MustCompile(`dona_\w+`).FindAllString(s.read("deploy/prometheus/alerts.yml"), -1)...)
 	workload := s.api("id-web")
 	for _, query := range queries {
-		s.until(query+" returns data", func() bool {
+		systest.Until(s, "data from "+query, func() bool {
 			now := time.Now().UnixMilli()
 			_, _ = workload.ReportStats(t.Context(), &donav1.StatsBatch{ReporterId: "r", Calls: []*donav1.CallOutcome{
 				{Service: "web", Variant: "v1", UnixMs: now, Count: 30, LatencyUs: 20_000, Success: true},
@@ -59,7 +56,7 @@ scrape_configs:
 		})
 	}
 	m.await(&m.accepted, `"summary":"web: v2 was rolled back to v1 at 25% (step 1 of 2)"`)
-	s.until("the chart shows the errors", func() bool { return strings.Contains(s.post("Insights/GetRollout", `{"service":"web"}`), `"errors":`) })
+	systest.Until(s, "errors in the chart", func() bool { return strings.Contains(s.post("Insights/GetRollout", `{"service":"web"}`), `"errors":`) })
 }
 
 // dashboardQueries returns the PromQL of every panel and variable, with variables filled in.
@@ -90,11 +87,7 @@ func (s *sandbox) dashboardQueries() (queries []string) {
 }
 
 func returnsData(address, query string) bool {
-	resp, err := http.PostForm("http://"+address+"/api/v1/query", url.Values{"query": {query}})
-	if err != nil {
-		return false
-	}
-	defer func() { _ = resp.Body.Close() }()
+	_, body := systest.Get("http://" + address + "/api/v1/query?query=" + url.QueryEscape(query))
 	var reply struct{ Data struct{ Result []any } }
-	return json.NewDecoder(resp.Body).Decode(&reply) == nil && len(reply.Data.Result) > 0
+	return json.Unmarshal([]byte(body), &reply) == nil && len(reply.Data.Result) > 0
 }

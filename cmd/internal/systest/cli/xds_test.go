@@ -1,6 +1,6 @@
 //go:build linux
 
-package e2e
+package cli
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -19,7 +20,6 @@ import (
 type xdsSite struct {
 	*sandbox
 	hosts    [2]*process
-	hostArgs [2]string
 	admin    donav1.ControlPlaneClient
 	registry *dona.Client
 	clients  []*xdsClient
@@ -59,26 +59,16 @@ func (s *xdsSite) expect(output string, texts ...string) {
 }
 
 func (s *xdsSite) startCluster() {
-	redis, second := s.freePort(), s.freeAddress()
-	s.start("redis", "redis-server --bind 127.0.0.1 --port %s --appendonly yes --appendfsync always --save ''", redis).expectOutput("Ready to accept")
-	s.hostArgs = [2]string{"a/dona.yaml", fmt.Sprintf("b/dona.yaml --grpc-listen %s --http-listen %s --bootstrap-listen %s", second, s.freeAddress(), s.freeAddress())}
-	for i, dir := range []string{"a", "b --join a/data"} {
-		s.sh("dona-host init %s --store redis://127.0.0.1:%s", dir, redis)
-		s.startMember(i)
-	}
-	s.admin = s.api("a/admin/operator")
-	s.host += "," + second
-	s.run.Env = append(s.run.Env, "DONA_IDENTITY=a/admin/operator", "DONA_HOST="+s.host, "https_proxy=", "HTTPS_PROXY=", "grpc_proxy=")
-	s.enrol("web")
-	s.enrol("shop")
+	a, b := s.startTwoHosts()
+	s.hosts = [2]*process{{a.Process, s.sandbox}, {b.Process, s.sandbox}}
+	s.admin = donav1.NewControlPlaneClient(a.Conn)
+	s.host += "," + b.GRPC
+	s.setenv("DONA_HOST="+s.host, "https_proxy=", "HTTPS_PROXY=", "grpc_proxy=")
+	s.enroll("web")
+	s.enroll("shop")
 	s.registry = s.dial("web")
-	s.start("agent", "dona svid agent --socket run/agent.sock --out id-shop").expectOutput("/svc/shop")
+	s.start("agent", "dona svid agent --socket run/agent.sock --out id-shop").WaitForOutput("/svc/shop")
 	s.sh("dona xds bootstrap --socket run/agent.sock --region eu > xds.json")
-}
-
-func (s *xdsSite) startMember(i int) {
-	s.hosts[i] = s.start(fmt.Sprint("host", i), "dona-host --config %s", s.hostArgs[i])
-	s.hosts[i].expectOutput("serving")
 }
 
 // promote gives the canary traffic in the same moment that clients first learn of it.
@@ -100,7 +90,7 @@ func (s *xdsSite) rollBack() {
 		s.expect(s.callDuring(one, start+failing, "v2", appError), "ROLLED_BACK")
 		s.converge(one, "", "v2", appError)
 
-		s.registerName(s.registry, unreachable, "eu", s.freeAddress())
+		s.registerName(s.registry, unreachable, "eu", s.Address())
 		s.expect(s.callDuring(one, start+unreachable, "v2"), "ROLLED_BACK")
 	}
 	s.converge(s.clients, "", "v2", appError)
@@ -118,9 +108,9 @@ func (s *xdsSite) routeByFlags() {
 	} {
 		rule := &donav1.FlagRule{}
 		s.must(prototext.Unmarshal([]byte(`service: "web" `+text), rule))
-		s.until("the flag is set", func() bool {
+		systest.Eventually(s, func() error {
 			_, err := s.admin.SetFlag(s.Context(), &donav1.SetFlagRequest{Rule: rule})
-			return err == nil
+			return err
 		})
 	}
 	s.converge(s.clients, `"os":"ios"`, "v1", "v2")
@@ -145,7 +135,8 @@ func (s *xdsSite) restartHosts() {
 	s.hosts[1].signal(syscall.SIGTERM)
 	s.hosts[1].expectExit(0)
 	s.converge(s.clients, "", "v1")
-	s.startMember(0)
+	s.must(s.hosts[0].Start())
+	systest.Eventually(s, func() error { return s.command("dona services").Run() })
 	s.serveName(s.registry, "v3", "eu", nil)
 	s.expect(s.callDuring(s.clients, "dona rollout start web --stable v1 --canary v3 --steps 100 --step 1s --watch", "v1", "v3"), "PROMOTED")
 	s.converge(s.clients, "", "v3", "v1")
@@ -160,7 +151,7 @@ func (s *xdsSite) changeStrategy() {
 		}
 		// Each unit stays on one endpoint, and both endpoints have units.
 		unit, sticky := 0, map[string]int{}
-		s.until("calls are hashed by unit", func() bool {
+		systest.Until(s, "calls to be hashed by unit", func() bool {
 			unit++
 			if served := slices.Compact(s.callAll(one, fmt.Sprintf(`"dona-unit":"%d"`, unit), "v3", "v3.b")); len(served) == 1 {
 				sticky[served[0]]++
