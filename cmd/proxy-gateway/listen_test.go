@@ -9,12 +9,14 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 // Clients fail over when a connection is refused, but not when it is accepted and then
 // reset. Checking the address at startup must therefore never accept one.
 func TestAddressCheckRefusesConnections(t *testing.T) {
-	address := freeAddress(t)
+	address := systest.New(t, "").Address()
 	var dials, unrefused atomic.Int64
 	var done atomic.Bool
 	var client sync.WaitGroup
@@ -46,7 +48,7 @@ func TestAddressCheckRefusesConnections(t *testing.T) {
 func TestAddressCheckMatchesListen(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "", "0.0.0.0", "::", "::1", "::ffff:127.0.0.1", "192.0.2.1", "fe80::1%1", "fe80::1%lo", "fe80::1"} {
 		t.Run(host, func(t *testing.T) {
-			_, port, _ := net.SplitHostPort(freeAddress(t))
+			_, port, _ := net.SplitHostPort(systest.New(t, "").Address())
 			address := net.JoinHostPort(host, port)
 			d, got := newDoor(address)
 			config := net.ListenConfig{}
