@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 )
 
 const (
@@ -74,7 +76,7 @@ func (h Health) watch(ctx context.Context, address string, changes chan<- bool, 
 			threshold = h.Failures
 		}
 		var err error
-		for streak := 0; streak < threshold && sleep(ctx, h.Interval); {
+		for streak := 0; streak < threshold && delay.Sleep(ctx, h.Interval) == nil; {
 			streak++
 			if err = h.check(ctx, address); (err == nil) == healthy {
 				streak = 0
@@ -107,17 +109,8 @@ func (h Health) awaitStartup(ctx context.Context, address string, log *slog.Logg
 			log.Warn("waiting for the application to become healthy", "error", err)
 			pause, nextLog = h.Interval, time.Now().Add(30*time.Second)
 		}
-		if !sleep(ctx, pause) {
+		if delay.Sleep(ctx, pause) != nil {
 			return false
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
