@@ -27,17 +27,16 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cli"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-const (
-	asDona   = "PROXY_TEST_AS_DONA"
-	patience = time.Minute
-)
+const asDona = "PROXY_TEST_AS_DONA"
 
-// The tests run this binary as dona, against a host in the test process.
+// The tests run this binary as dona, against a host in the test process, so that the
+// race detector sees the proxy and the quick tests build nothing.
 func TestMain(m *testing.M) {
 	builtin.Dispatch()
 	if os.Getenv(asDona) != "" {
@@ -46,26 +45,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func equal[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {
 		t.Errorf("%s: got %v, want %v", what, got, want)
-	}
-}
-
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
 	}
 }
 
@@ -93,25 +76,25 @@ func startCluster(t *testing.T, flags map[string]string) *cluster {
 	all := map[string]string{"dev": "true", "data-dir": dir, "grpc-listen": "127.0.0.1:0", "http-listen": "127.0.0.1:0"}
 	maps.Copy(all, flags)
 	settings, err := config.Load("", nil, all)
-	check(t, err)
+	systest.Must(t, err)
 	c := &cluster{t: t}
 	if all["dev"] == "false" {
 		o, err := host.IssueOperator(t.Context(), settings, host.OperatorRequest{Name: "ann"}, hclog.NewNullLogger())
-		check(t, err)
+		systest.Must(t, err)
 		c.operator = t.TempDir()
-		check(t, os.Chmod(c.operator, 0o700))
+		systest.Must(t, os.Chmod(c.operator, 0o700))
 		for name, pem := range map[string][]byte{"cert.pem": o.Cert, "key.pem": o.Key, "bundle.pem": o.Bundle} {
-			check(t, os.WriteFile(filepath.Join(c.operator, name), pem, 0o600))
+			systest.Must(t, os.WriteFile(filepath.Join(c.operator, name), pem, 0o600))
 		}
 	}
 	h, err := host.New(settings, hclog.NewNullLogger())
-	check(t, err)
+	systest.Must(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- h.Run(ctx) }()
-	c.stop = sync.OnceFunc(func() { cancel(); check(t, <-done) })
+	c.stop = sync.OnceFunc(func() { cancel(); systest.Must(t, <-done) })
 	t.Cleanup(c.stop)
-	eventually(t, "the host", func() bool { return json.Unmarshal([]byte(readFile(filepath.Join(dir, "host.json"))), c) == nil })
+	systest.Until(t, "the host", func() bool { return json.Unmarshal([]byte(readFile(filepath.Join(dir, "host.json"))), c) == nil })
 	return c
 }
 
@@ -126,20 +109,20 @@ func (c *cluster) dona(args ...string) []byte {
 	cmd := c.command(args...)
 	cmd.Stderr = c.t.Output()
 	out, err := cmd.Output()
-	check(c.t, err)
+	systest.Must(c.t, err)
 	return out
 }
 
 func (c *cluster) register(service, variant, address string, options ...dona.Option) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), systest.Patience)
 	defer cancel()
 	client, err := dona.Dial(ctx, c.GRPC, options...)
-	check(c.t, err)
+	systest.Must(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	_, err = client.Register(context.Background(), dona.OwnEndpoint{Service: service, ID: variant, Variant: variant, Address: address})
-	check(c.t, err)
-	eventually(c.t, "the endpoint", func() bool {
+	systest.Must(c.t, err)
+	systest.Until(c.t, "the endpoint", func() bool {
 		endpoints, _ := client.Service(service).Endpoints()
 		return slices.ContainsFunc(endpoints, func(e dona.Endpoint) bool { return e.ID == variant })
 	})
@@ -153,9 +136,9 @@ func (c *cluster) awaitStats(requests, errors int) {
 			Requests, Errors int `json:",string"`
 		}
 	}
-	eventually(c.t, "the reports", func() bool {
+	systest.Until(c.t, "the reports", func() bool {
 		time.Sleep(300 * time.Millisecond)
-		check(c.t, json.Unmarshal(c.dona("status", "web", "--json"), &got))
+		systest.Must(c.t, json.Unmarshal(c.dona("status", "web", "--json"), &got))
 		return got.Stats[0].Requests >= requests
 	})
 	equal(c.t, "reported requests", got.Stats[0].Requests, requests)
@@ -165,7 +148,7 @@ func (c *cluster) awaitStats(requests, errors int) {
 // backend serves HTTP/1.1 and HTTP/2, with TLS if config is set.
 func backend(t *testing.T, config *tls.Config, handler http.HandlerFunc) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	systest.Must(t, err)
 	s := &http.Server{Handler: handler, TLSConfig: config, Protocols: &http.Protocols{}, ErrorLog: log.New(io.Discard, "", 0)}
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
@@ -200,22 +183,22 @@ func (c *cluster) launch(flags ...string) *process {
 	p := &process{t: t, stderr: filepath.Join(dir, "stderr"), accessLog: filepath.Join(dir, "access")}
 	cmd := c.command(append([]string{"proxy", "--json", "--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0", "--access-log", p.accessLog}, flags...)...)
 	stderr, err := os.Create(p.stderr)
-	check(t, err)
+	systest.Must(t, err)
 	defer stderr.Close()
 	cmd.Stderr = stderr
 	stdout, err := cmd.StdoutPipe()
-	check(t, err)
-	check(t, cmd.Start())
+	systest.Must(t, err)
+	systest.Must(t, cmd.Start())
 	p.terminate = sync.OnceFunc(func() { _ = cmd.Process.Signal(syscall.SIGTERM) })
 	p.wait = sync.OnceFunc(func() {
-		kill := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
+		kill := time.AfterFunc(systest.Patience, func() { _ = cmd.Process.Kill() })
 		defer kill.Stop()
 		if err := cmd.Wait(); err != nil || t.Failed() || strings.Contains(readFile(p.stderr), "panic") {
 			t.Errorf("dona proxy: %v\n%s%.1000s", err, readFile(p.stderr), readFile(p.accessLog))
 		}
 	})
 	t.Cleanup(func() { p.terminate(); p.wait() })
-	check(t, json.NewDecoder(stdout).Decode(p))
+	systest.Must(t, json.NewDecoder(stdout).Decode(p))
 	if p.Listen == "" {
 		t.FailNow()
 	}
@@ -225,7 +208,7 @@ func (c *cluster) launch(flags ...string) *process {
 func (c *cluster) proxy(flags ...string) *process {
 	c.t.Helper()
 	p := c.launch(flags...)
-	eventually(c.t, "readiness", func() bool { return p.admin("/readyz") == "200 ok\n" })
+	systest.Until(c.t, "readiness", func() bool { return p.admin("/readyz") == "200 ok\n" })
 	return p
 }
 
@@ -236,7 +219,7 @@ func proxyTo(t *testing.T, handler http.HandlerFunc, flags ...string) (*cluster,
 	return c, c.proxy(append(flags, "--service", "web")...)
 }
 
-var client = &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+var client = &http.Client{Timeout: systest.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // summary returns "STATUS BODY", or the error.
 func summary(resp *http.Response, err error) string {
@@ -253,7 +236,7 @@ func summary(resp *http.Response, err error) string {
 
 func (p *process) fetch(url string, headers ...string) string {
 	req, err := http.NewRequest(http.MethodGet, url, nil)
-	check(p.t, err)
+	systest.Must(p.t, err)
 	for _, header := range headers {
 		name, value, _ := strings.Cut(header, ": ")
 		req.Header.Add(name, value)
@@ -270,17 +253,17 @@ func (p *process) admin(path string) string { return p.fetch("http://" + p.Admin
 
 func (p *process) awaitMetric(line string) {
 	p.t.Helper()
-	eventually(p.t, line, func() bool { return strings.Contains(p.admin("/metrics"), "\ndona_proxy_"+line+"\n") })
+	systest.Until(p.t, line, func() bool { return strings.Contains(p.admin("/metrics"), "\ndona_proxy_"+line+"\n") })
 }
 
 // send opens a connection and writes text to it.
 func (p *process) send(text string) *net.TCPConn {
 	conn, err := net.Dial("tcp", p.Listen)
-	check(p.t, err)
+	systest.Must(p.t, err)
 	p.t.Cleanup(func() { _ = conn.Close() })
-	check(p.t, conn.SetDeadline(time.Now().Add(patience)))
+	systest.Must(p.t, conn.SetDeadline(time.Now().Add(systest.Patience)))
 	_, err = io.WriteString(conn, text)
-	check(p.t, err)
+	systest.Must(p.t, err)
 	return conn.(*net.TCPConn)
 }
 

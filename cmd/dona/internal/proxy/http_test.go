@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 func TestForwardedRequest(t *testing.T) {
@@ -43,7 +43,7 @@ func TestForwardedRequest(t *testing.T) {
 		Status                       int
 	}
 	var got entry
-	check(t, json.Unmarshal([]byte(readFile(p.accessLog)), &got))
+	systest.Must(t, json.Unmarshal([]byte(readFile(p.accessLog)), &got))
 	equal(t, "access log", got, entry{"shop.test", "/a%2Fb//c", "web", "v1", 200})
 }
 
@@ -55,7 +55,7 @@ func TestTargeting(t *testing.T) {
 		c.register("web", variant, backend(t, nil, respond(variant)))
 	}
 	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "50,100", "--step", "1h")
-	eventually(t, "the traffic split", func() bool { return strings.Contains(string(c.dona("status", "web", "--json")), `"weight":50`) })
+	systest.Until(t, "the traffic split", func() bool { return strings.Contains(string(c.dona("status", "web", "--json")), `"weight":50`) })
 	p := c.proxy("--service", "web", "--unit-header", "x-user", "--unit-cookie", "user", "--attribute-header", "group=X-Group", "--attribute-cookie", "plan=p")
 	seen := map[string]bool{}
 	for n := range 30 {
@@ -87,7 +87,7 @@ func TestBadUploadsAreNotEndpointFailures(t *testing.T) {
 		equal(t, request, receive(p.send(request)), want)
 	}
 	truncated := p.send(post + "Content-Length: 10\r\n\r\n01234")
-	check(t, truncated.CloseWrite())
+	systest.Must(t, truncated.CloseWrite())
 	equal(t, "truncated body", receive(truncated), "400 invalid request\n")
 	equal(t, "body at the limit", receive(p.send(post+"Content-Length: 10\r\n\r\n0123456789")), "200 ")
 	c.awaitStats(1, 0)
@@ -123,9 +123,7 @@ func TestEndpointFailures(t *testing.T) {
 func TestUploadFailsOver(t *testing.T) {
 	c := startCluster(t, nil)
 	c.register("web", "v1", backend(t, nil, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
-	closed, err := loopback.Free()
-	check(t, err)
-	c.register("web", "v2", closed)
+	c.register("web", "v2", systest.New(t, "").Address()) // a closed port
 	p := c.proxy("--service", "web")
 	for range 30 {
 		equal(t, "upload", receive(p.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nonce")), "200 once")
@@ -147,7 +145,7 @@ func TestSlowClients(t *testing.T) {
 	h2c.Protocols.SetUnencryptedHTTP2(true)
 	defer h2c.CloseIdleConnections()
 	unread, err := (&http.Client{Transport: h2c}).Get("http://" + p.Listen)
-	check(t, err)
+	systest.Must(t, err)
 	defer unread.Body.Close()
 	equal(t, "stalled upload", receive(p.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n1")), "408 timed out reading the request body\n")
 	p.awaitMetric(`errors_total{reason="client_closed",service="web"} 2`)
@@ -161,7 +159,7 @@ func TestConnectionLimit(t *testing.T) {
 	equal(t, "first connection", receive(first), "200 ok")
 	equal(t, "second connection", receive(p.send("")), "unexpected EOF")
 	p.awaitMetric("connections_rejected_total 1")
-	check(t, first.Close())
+	systest.Must(t, first.Close())
 	p.awaitMetric("connections 0")
 	equal(t, "third connection", p.get("/"), "200 ok")
 }
@@ -173,7 +171,7 @@ func TestHostOutage(t *testing.T) {
 	p := c.proxy("--cache-dir", cache)
 	equal(t, "without a rule", p.get("/api", "Host: shop.test"), "404 no route matches this request\n")
 	c.dona("ingress", "set", "web", "shop.test/api")
-	eventually(t, "the rule", func() bool {
+	systest.Until(t, "the rule", func() bool {
 		return p.get("/api", "Host: shop.test") == "200 ok" && readFile(filepath.Join(cache, "web")) != ""
 	})
 	p.awaitMetric("config_stale 0")
@@ -184,8 +182,8 @@ func TestHostOutage(t *testing.T) {
 	equal(t, "started from the cache", c.proxy("--cache-dir", cache).get("/api", "Host: shop.test"), "200 ok")
 
 	files, err := filepath.Glob(filepath.Join(cache, "ingress.*"))
-	check(t, err)
-	check(t, os.WriteFile(files[0], []byte(strings.Replace(readFile(files[0]), "shop", "stop", 1)), 0o600))
+	systest.Must(t, err)
+	systest.Must(t, os.WriteFile(files[0], []byte(strings.Replace(readFile(files[0]), "shop", "stop", 1)), 0o600))
 	cold := c.launch("--cache-dir", cache)
 	equal(t, "with a corrupt cache", cold.get("/api", "Host: stop.test"), "503 no endpoint can serve this request\n")
 	equal(t, "readiness", cold.admin("/readyz"), "503 waiting for the routing configuration\n")

@@ -20,6 +20,8 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 type echoService struct {
@@ -50,7 +52,7 @@ func (echoService) FullDuplexCall(stream testpb.TestService_FullDuplexCallServer
 
 func grpcBackend(t *testing.T, options ...grpc.ServerOption) (*grpc.Server, string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	systest.Must(t, err)
 	s := grpc.NewServer(options...)
 	testpb.RegisterTestServiceServer(s, echoService{})
 	go func() { _ = s.Serve(l) }()
@@ -60,17 +62,17 @@ func grpcBackend(t *testing.T, options ...grpc.ServerOption) (*grpc.Server, stri
 
 func (p *process) grpc(creds credentials.TransportCredentials) (context.Context, testpb.TestServiceClient) {
 	conn, err := grpc.NewClient(p.Listen, grpc.WithTransportCredentials(creds))
-	check(p.t, err)
-	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	systest.Must(p.t, err)
+	ctx, cancel := context.WithTimeout(p.t.Context(), systest.Patience)
 	p.t.Cleanup(func() { cancel(); _ = conn.Close() })
 	return ctx, testpb.NewTestServiceClient(conn)
 }
 
 func pingGRPC(t *testing.T, stream testpb.TestService_FullDuplexCallClient) {
 	t.Helper()
-	check(t, stream.Send(&testpb.StreamingOutputCallRequest{Payload: &testpb.Payload{Body: []byte("ping")}}))
+	systest.Must(t, stream.Send(&testpb.StreamingOutputCallRequest{Payload: &testpb.Payload{Body: []byte("ping")}}))
 	reply, err := stream.Recv()
-	check(t, err)
+	systest.Must(t, err)
 	equal(t, "gRPC echo", string(reply.Payload.Body), "ping")
 }
 
@@ -92,25 +94,25 @@ func TestGRPC(t *testing.T) {
 	c.awaitStats(4, 2)
 
 	stream, err := api.FullDuplexCall(ctx)
-	check(t, err)
+	systest.Must(t, err)
 	pingGRPC(t, stream)
 	_, err = api.EmptyCall(ctx, &testpb.Empty{})
 	equal(t, "hung call", fmt.Sprint(err), "rpc error: code = DeadlineExceeded desc = upstream request timed out")
 	time.Sleep(time.Second)
 	pingGRPC(t, stream) // it has been quiet for longer than both timeouts
-	check(t, stream.CloseSend())
+	systest.Must(t, stream.CloseSend())
 	_, err = stream.Recv()
 	equal(t, "status after messages", status.Code(err), codes.OutOfRange)
 
 	stream, err = api.FullDuplexCall(ctx)
-	check(t, err)
+	systest.Must(t, err)
 	pingGRPC(t, stream)
-	check(t, stream.Send(&testpb.StreamingOutputCallRequest{}))
+	systest.Must(t, stream.Send(&testpb.StreamingOutputCallRequest{}))
 	_, err = stream.Recv()
 	equal(t, "ended by the server alone", status.Code(err), codes.OutOfRange)
 
 	stream, err = api.FullDuplexCall(ctx)
-	check(t, err)
+	systest.Must(t, err)
 	pingGRPC(t, stream)
 	server.Stop()
 	_, err = stream.Recv()
@@ -130,7 +132,7 @@ func TestStreamToAWithdrawnVariantIsClosed(t *testing.T) {
 	c.register("web", "v1", address)
 	ctx, api := c.proxy("--service", "web", "--stream-grace", "100ms").grpc(insecure.NewCredentials())
 	stream, err := api.FullDuplexCall(ctx)
-	check(t, err)
+	systest.Must(t, err)
 	pingGRPC(t, stream)
 	c.register("web", "v2", address)
 	c.dona("rollout", "weights", "web", "v2=100")
@@ -169,22 +171,22 @@ func expect(t *testing.T, r io.Reader, want string) {
 	t.Helper()
 	got := make([]byte, len(want))
 	_, err := io.ReadFull(r, got)
-	check(t, err)
+	systest.Must(t, err)
 	equal(t, "stream", string(got), want)
 }
 
 func ping(t *testing.T, w io.Writer, r io.Reader) {
 	t.Helper()
 	_, err := io.WriteString(w, "ping")
-	check(t, err)
+	systest.Must(t, err)
 	expect(t, r, "ping")
 }
 
 func openWebSocket(t *testing.T, conn net.Conn) *websocket.Conn {
 	config, err := websocket.NewConfig("ws://shop.test/ws", "http://shop.test")
-	check(t, err)
+	systest.Must(t, err)
 	ws, err := websocket.NewClient(config, conn)
-	check(t, err)
+	systest.Must(t, err)
 	ping(t, ws, ws)
 	return ws
 }
@@ -193,9 +195,9 @@ func TestBidirectionalHTTP1(t *testing.T) {
 	_, p := proxyTo(t, streams(nil))
 	body, upload := io.Pipe()
 	defer upload.Close()
-	keepAlive := &http.Client{Timeout: patience, Transport: &http.Transport{}}
+	keepAlive := &http.Client{Timeout: systest.Patience, Transport: &http.Transport{}}
 	resp, err := keepAlive.Post("http://"+p.Listen+"/echo", "text/plain", body)
-	check(t, err)
+	systest.Must(t, err)
 	defer resp.Body.Close()
 	for range 3 {
 		ping(t, upload, resp.Body)
@@ -208,18 +210,18 @@ func TestStreamsSurviveTimeoutsAndShutdown(t *testing.T) {
 	c, p := proxyTo(t, streams(release), "--upstream-timeout", "3s", "--client-timeout", "3s", "--shutdown-timeout", "5m")
 	ws := openWebSocket(t, p.send(""))
 	events, err := client.Get("http://" + p.Listen)
-	check(t, err)
+	systest.Must(t, err)
 	defer events.Body.Close()
 	expect(t, events.Body, "data: 1\n\n")
 	time.Sleep(4 * time.Second)
 
 	p.terminate()
-	eventually(t, "readiness to fail", func() bool { return p.admin("/readyz") == "503 shutting down\n" })
+	systest.Until(t, "readiness to fail", func() bool { return p.admin("/readyz") == "503 shutting down\n" })
 	close(release)
 	equal(t, "rest of the events", summary(events, nil), "200 data: 2\n\n")
 	time.Sleep(time.Second) // only the upgraded connection keeps the proxy running
 	ping(t, ws, ws)
-	check(t, ws.Close())
+	systest.Must(t, ws.Close())
 	p.wait()
 	c.awaitStats(2, 0)
 }
@@ -247,6 +249,6 @@ func TestHalfCloseAfterUpgrade(t *testing.T) {
 	conn := p.send("GET / HTTP/1.1\r\nHost: a\r\n" + upgrade)
 	equal(t, "upgrade", receive(conn), "101 ")
 	fmt.Fprint(conn, "request")
-	check(t, conn.CloseWrite())
+	systest.Must(t, conn.CloseWrite())
 	expect(t, conn, "request")
 }

@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
@@ -33,16 +33,16 @@ import (
 // returns a configuration for clients and servers, and flags for TLS on both sides.
 func certificates(t *testing.T, dir string) (*tls.Config, []string) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	systest.Must(t, err)
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "web"}, DNSNames: []string{"web"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	check(t, err)
+	systest.Must(t, err)
 	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	check(t, err)
-	check(t, os.WriteFile(dir+"/cert.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600))
-	check(t, os.WriteFile(dir+"/key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}), 0o600))
+	systest.Must(t, err)
+	systest.Must(t, os.WriteFile(dir+"/cert.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600))
+	systest.Must(t, os.WriteFile(dir+"/key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}), 0o600))
 	pair, err := tls.LoadX509KeyPair(dir+"/cert.pem", dir+"/key.pem")
-	check(t, err)
+	systest.Must(t, err)
 	config := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool(), ServerName: "web"}
 	config.RootCAs.AppendCertsFromPEM([]byte(readFile(dir + "/cert.pem")))
 	return config, []string{"--service", "web", "--tls-cert", dir + "/cert.pem", "--tls-key", dir + "/key.pem", "--upstream-ca", dir + "/cert.pem"}
@@ -59,19 +59,19 @@ func TestTLSAndCertificateReload(t *testing.T) {
 	p := c.proxy(append(flags, "--upstream-http2")...)
 	ws := openWebSocket(t, tls.Client(p.send(""), config))
 
-	check(t, os.WriteFile(dir+"/key.pem", []byte("half written"), 0o600))
-	eventually(t, "a warning", func() bool { return strings.Contains(readFile(p.stderr), "keeping the previous pair") })
-	check(t, tls.Client(p.send(""), config).Handshake())
+	systest.Must(t, os.WriteFile(dir+"/key.pem", []byte("half written"), 0o600))
+	systest.Until(t, "a warning", func() bool { return strings.Contains(readFile(p.stderr), "keeping the previous pair") })
+	systest.Must(t, tls.Client(p.send(""), config).Handshake())
 	config, _ = certificates(t, dir)
-	eventually(t, "the reload", func() bool { return strings.Contains(readFile(p.stderr), "certificate reloaded") })
-	check(t, tls.Client(p.send(""), config).Handshake())
+	systest.Until(t, "the reload", func() bool { return strings.Contains(readFile(p.stderr), "certificate reloaded") })
+	systest.Must(t, tls.Client(p.send(""), config).Handshake())
 	ping(t, ws, ws)
 }
 
 func (p *process) expectHandshakeFailure(host, cause string) {
 	p.t.Helper()
 	equal(p.t, "unverified endpoint", p.get("/", "Host: "+host), "503 no endpoint can serve this request\n")
-	eventually(p.t, cause, func() bool { return strings.Contains(readFile(p.stderr), cause) })
+	systest.Until(p.t, cause, func() bool { return strings.Contains(readFile(p.stderr), cause) })
 }
 
 func TestGRPCOverTLS(t *testing.T) {
@@ -82,25 +82,22 @@ func TestGRPCOverTLS(t *testing.T) {
 	p := c.proxy(flags...)
 	ctx, api := p.grpc(credentials.NewTLS(config))
 	stream, err := api.FullDuplexCall(ctx)
-	check(t, err)
+	systest.Must(t, err)
 	pingGRPC(t, stream)
 	p.terminate()
-	eventually(t, "readiness to fail", func() bool { return p.admin("/readyz") == "503 shutting down\n" })
+	systest.Until(t, "readiness to fail", func() bool { return p.admin("/readyz") == "503 shutting down\n" })
 	pingGRPC(t, stream)
 }
 
 func TestCurlToNginx(t *testing.T) {
 	long(t)
-	for _, tool := range []string{"curl", "nginx"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skip("missing tool: " + tool)
-		}
-	}
+	systest.Tool(t, "curl")
+	nginx := systest.Tool(t, "nginx")
 	c, dir := startCluster(t, nil), t.TempDir()
 	config, flags := certificates(t, dir)
-	address, err := loopback.Free()
-	check(t, err)
-	check(t, os.WriteFile(dir+"/nginx.conf", fmt.Appendf(nil, `daemon off; master_process off; pid nginx.pid; events {}
+	s := systest.New(t, "")
+	address := s.Address()
+	systest.Must(t, os.WriteFile(dir+"/nginx.conf", fmt.Appendf(nil, `daemon off; master_process off; pid nginx.pid; events {}
 http {
 	access_log off; client_max_body_size 0;
 	client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
@@ -109,17 +106,14 @@ http {
 		location = / { return 200 "$ssl_server_name $http_x_forwarded_proto"; }
 	}
 }`, address), 0o600))
-	nginx := exec.CommandContext(t.Context(), "nginx", "-p", dir, "-e", "stderr", "-c", dir+"/nginx.conf")
-	nginx.Stderr = t.Output()
-	check(t, nginx.Start())
-	t.Cleanup(func() { _ = nginx.Wait() })
-	eventually(t, "nginx", func() bool {
+	s.Start("nginx", nil, nginx, "-p", dir, "-e", "stderr", "-c", dir+"/nginx.conf")
+	systest.Until(t, "nginx", func() bool {
 		conn, err := tls.Dial("tcp", address, config)
 		return err == nil && conn.Close() == nil
 	})
 	c.register("web", "v1", address)
 	content := strings.Repeat("0123456789", 300_000)
-	check(t, os.WriteFile(dir+"/upload", []byte(content), 0o600))
+	systest.Must(t, os.WriteFile(dir+"/upload", []byte(content), 0o600))
 	proxies := map[string]*process{"https": c.proxy(flags...), "http": c.proxy("--service", "web", "--upstream-ca", dir+"/cert.pem")}
 	for n, tc := range []struct{ scheme, option, version string }{
 		{"http", "--http1.1", "1.1"}, {"http", "--http2", "1.1"}, {"http", "--http2-prior-knowledge", "2"}, {"https", "--http1.1", "1.1"}, {"https", "--http2", "2"},
@@ -142,11 +136,11 @@ http {
 
 func (c *cluster) enrol(service string) (dir string, source *svidfile.Source) {
 	var reply struct{ Token string }
-	check(c.t, json.Unmarshal(c.dona("svid", "token", "create", "--service", service, "--json"), &reply))
+	systest.Must(c.t, json.Unmarshal(c.dona("svid", "token", "create", "--service", service, "--json"), &reply))
 	dir = filepath.Join(c.t.TempDir(), service)
 	c.dona("svid", "issue", "--token", reply.Token, "--out", dir)
 	source, err := svidfile.Open(dir, svidfile.Options{})
-	check(c.t, err)
+	systest.Must(c.t, err)
 	c.t.Cleanup(func() { _ = source.Close() })
 	return dir, source
 }
@@ -170,12 +164,12 @@ func TestWorkloadIdentity(t *testing.T) {
 	c.dona("share", "set", "web", "--consumer", "edge")
 	edge, _ := c.enrol("edge")
 	p := c.proxy("--identity", edge, "--upstream-spiffe")
-	eventually(t, "a response", func() bool { return p.get("/", "Host: shop.test") == "200 spiffe://example.org/svc/edge" })
+	systest.Until(t, "a response", func() bool { return p.get("/", "Host: shop.test") == "200 spiffe://example.org/svc/edge" })
 	c.awaitStats(1, 0)
 	// The idle connection to the same address was verified for web only.
 	p.expectHandshakeFailure("billing.test", "expected spiffe://example.org/svc/billing")
 	c.dona("share", "set", "web", "--consumer", "billing")
-	eventually(t, "the rule to be withdrawn", func() bool { return strings.HasPrefix(p.get("/", "Host: shop.test"), "404") })
+	systest.Until(t, "the rule to be withdrawn", func() bool { return strings.HasPrefix(p.get("/", "Host: shop.test"), "404") })
 
 	if out, err := c.command("proxy", "--listen", "127.0.0.1:0").CombinedOutput(); err == nil || !strings.Contains(string(out), "requires a workload identity") {
 		t.Errorf("with an operator's identity: %v: %s", err, out)
@@ -186,12 +180,12 @@ func TestSharedIdentityIsRenewed(t *testing.T) {
 	c := startMTLSCluster(t, "20s")
 	dir, source := c.enrol("web")
 	first, err := source.GetX509SVID()
-	check(t, err)
+	systest.Must(t, err)
 	proxies := []*process{c.proxy("--identity", dir), c.proxy("--identity", dir)}
 	time.Sleep(time.Until(first.Certificates[0].NotAfter) + time.Second)
 	c.register("web", "v1", backend(t, nil, respond("ok")), dona.WithIdentity(source))
 	c.dona("ingress", "set", "web", "shop.test")
 	for _, p := range proxies {
-		eventually(t, "a rule set after the first SVID expired", func() bool { return p.get("/", "Host: shop.test") == "200 ok" })
+		systest.Until(t, "a rule set after the first SVID expired", func() bool { return p.get("/", "Host: shop.test") == "200 ok" })
 	}
 }

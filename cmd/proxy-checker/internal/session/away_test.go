@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -20,7 +18,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/plugins/probe"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 // awayPlane gives tasks and takes no reports.
@@ -62,6 +63,7 @@ func (quick) Check(context.Context, string, *structpb.Struct, *pluginv1.CheckReq
 // A session that is told to end does so in its time, also when nobody takes what it has
 // to report and the leases of that last for an hour.
 func TestEndsWithoutControlPlane(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -81,21 +83,14 @@ func TestEndsWithoutControlPlane(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx, 100*time.Millisecond) }()
-	for limit := time.Now().Add(30 * time.Second); plane.tries.Load() < 2; {
-		if time.Now().After(limit) {
-			t.Fatal("nothing is reported")
-		}
-		<-time.After(5 * time.Millisecond)
-	}
-	told := time.Now()
+	systest.Until(t, "two attempts to report", func() bool { return plane.tries.Load() >= 2 })
 	cancel()
 	select {
 	case err := <-ended:
-		t.Logf("it ended after %v", time.Since(told))
 		if err != nil || s.Lost.Load() == 0 || s.Reported.Load() != 0 {
 			t.Errorf("it ended with %v, %d reported, %d lost", err, s.Reported.Load(), s.Lost.Load())
 		}
-	case <-time.After(30 * time.Second):
+	case <-time.After(systest.Patience):
 		t.Error("it does not end")
 		server.Stop()
 	}
@@ -120,6 +115,7 @@ func (p *pulseServer) Check(context.Context, *grpc_health_v1.HealthCheckRequest)
 // be reached at some time since the check began, although it can when that is reported;
 // and what fails after that does.
 func TestGapDuringACheck(t *testing.T) {
+	t.Parallel()
 	release := make(chan controlplanev1.HealthObservation_Result)
 	pulse := &pulseServer{}
 	b := start(t, 1, func(context.Context, *pluginv1.CheckRequest) (probe.Observation, error) {
@@ -129,15 +125,15 @@ func TestGapDuringACheck(t *testing.T) {
 		t.Helper()
 		told := len(b.observations())
 		b.tasks <- task(id, time.Minute, 30*time.Second, 1)
-		eventually(t, "it checks "+id, func() bool { return b.session.Running.Load() == 1 })
+		systest.Until(t, "the check of "+id, func() bool { return b.session.Running.Load() == 1 })
 		if gap {
 			pulse.away.Store(true)
-			eventually(t, "the gap is seen", func() bool { return !b.session.link.whole(time.Now()) })
+			systest.Until(t, "the gap to be detected", func() bool { return !b.session.link.whole(time.Now()) })
 			pulse.away.Store(false)
-			eventually(t, "it is over", func() bool { return b.session.link.whole(time.Now()) })
+			systest.Until(t, "the gap to end", func() bool { return b.session.link.whole(time.Now()) })
 		}
 		release <- result
-		eventually(t, id+" is told", func() bool { return len(b.observations()) > told })
+		systest.Until(t, "the report of "+id, func() bool { return len(b.observations()) > told })
 		if o := b.observations()[told]; o.TaskId != id || o.Result != want {
 			t.Errorf("%s: %s of %s is told as %s, want %s", id, result, o.TaskId, o.Result, want)
 		}
@@ -148,11 +144,11 @@ func TestGapDuringACheck(t *testing.T) {
 	next("whole again", false, bad, bad)
 	// What is reported into a gap says nothing either.
 	b.tasks <- task("then cut off", time.Minute, 30*time.Second, 1)
-	eventually(t, "it checks", func() bool { return b.session.Running.Load() == 1 })
+	systest.Until(t, "a check", func() bool { return b.session.Running.Load() == 1 })
 	told := len(b.observations())
 	pulse.away.Store(true)
 	release <- bad
-	eventually(t, "it is told", func() bool { return len(b.observations()) > told })
+	systest.Until(t, "the report", func() bool { return len(b.observations()) > told })
 	if o := b.observations()[told]; o.Result != none {
 		t.Errorf("a failure while nothing goes out is told as %s", o.Result)
 	}

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -24,13 +22,13 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/plugins/probe"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-const patience = 30 * time.Second
 
 const (
 	good = controlplanev1.HealthObservation_RESULT_SUCCESS
@@ -185,15 +183,6 @@ func (b *bench) stop(t *testing.T) {
 	}
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in %v: %s", patience, what)
-		}
-	}
-}
-
 func task(id string, deadline, timeout time.Duration, attempts uint32) *controlplanev1.CheckTask {
 	return &controlplanev1.CheckTask{
 		TaskId: id, LeaseToken: "t-" + id, ProxyId: "p", Proxy: &controlplanev1.Proxy{ProxyId: "p"}, Level: controlplanev1.CheckLevel_CHECK_LEVEL_BASIC,
@@ -223,9 +212,9 @@ func TestFixedWorkers(t *testing.T) {
 	for i := range 50 {
 		b.tasks <- task(fmt.Sprint(i), time.Minute, time.Second, 1)
 	}
-	eventually(t, "three are made and the rest is surplus", func() bool { return running.Load() == 3 && b.session.Surplus.Load() >= 50-3-3 })
+	systest.Until(t, "three running checks and the rest as surplus", func() bool { return running.Load() == 3 && b.session.Surplus.Load() >= 50-3-3 })
 	close(release)
-	eventually(t, "what was taken is reported", func() bool { return len(b.observations()) >= 3 && running.Load() == 0 })
+	systest.Until(t, "the accepted tasks to be reported", func() bool { return len(b.observations()) >= 3 && running.Load() == 0 })
 	if n := most.Load(); n != 3 {
 		t.Errorf("%d were made at once, allowed are 3", n)
 	}
@@ -276,12 +265,12 @@ func TestAttempts(t *testing.T) {
 // because the control plane does not know it any more.
 func TestRegistersAgain(t *testing.T) {
 	b := start(t, 2, says(good))
-	eventually(t, "it is on a stream", b.session.Connected)
+	systest.Until(t, "a stream", b.session.Connected)
 	b.prober.mu.Lock()
 	b.names = append(b.names, "mine")
 	b.prober.mu.Unlock()
 	b.changed <- struct{}{}
-	eventually(t, "it announces the new probe", func() bool {
+	systest.Until(t, "a registration with the new probe", func() bool {
 		all := b.registrations()
 		return len(all[len(all)-1].Probes) == 2
 	})
@@ -293,21 +282,18 @@ func TestRegistersAgain(t *testing.T) {
 	}
 	before := len(b.registrations())
 	b.cut <- struct{}{}
-	eventually(t, "it registers again", func() bool { return len(b.registrations()) > before && b.session.Connected() })
+	systest.Until(t, "another registration", func() bool { return len(b.registrations()) > before && b.session.Connected() })
 	b.tasks <- task("x", time.Minute, time.Second, 1)
-	eventually(t, "it checks", func() bool { return len(b.observations()) == 1 })
+	systest.Until(t, "a check", func() bool { return len(b.observations()) == 1 })
 	b.stop(t)
 }
 
 // Of several hosts another one is asked when one is away.
 func TestTheOtherHost(t *testing.T) {
-	nobody, err := loopback.Free()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := start(t, 1, says(controlplanev1.HealthObservation_RESULT_SUCCESS), func(p *plane) { p.first = []string{nobody} })
+	unused := systest.New(t, "").Address()
+	b := start(t, 1, says(controlplanev1.HealthObservation_RESULT_SUCCESS), func(p *plane) { p.first = []string{unused} })
 	b.plane.tasks <- task("a", time.Minute, time.Second, 1)
-	eventually(t, "the other host has the observation", func() bool { return len(b.plane.observations()) == 1 })
+	systest.Until(t, "the observation at the other host", func() bool { return len(b.plane.observations()) == 1 })
 	b.stop(t)
 }
 
@@ -317,7 +303,7 @@ func TestFatalCodes(t *testing.T) {
 		fatal := slices.Contains([]codes.Code{codes.InvalidArgument, codes.FailedPrecondition, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented}, code)
 		b := start(t, 1, says(good), func(p *plane) { p.refuse = []error{status.Error(code, "no")} })
 		if !fatal {
-			eventually(t, "it is on a stream after "+code.String(), b.session.Connected)
+			systest.Until(t, "a stream after "+code.String(), b.session.Connected)
 			b.stop(t)
 			continue
 		}
@@ -326,7 +312,7 @@ func TestFatalCodes(t *testing.T) {
 			if status.Code(errors.Unwrap(err)) != code && !errors.Is(err, errFatal) {
 				t.Errorf("%s: it ended with %v", code, err)
 			}
-		case <-time.After(patience):
+		case <-time.After(systest.Patience):
 			t.Errorf("%s does not end it", code)
 		}
 	}
@@ -336,13 +322,13 @@ func TestFatalCodes(t *testing.T) {
 func TestLostReply(t *testing.T) {
 	b := start(t, 1, says(good), func(p *plane) { p.lose = 2 })
 	b.tasks <- task("x", time.Minute, time.Second, 1)
-	eventually(t, "it is told three times", func() bool { return len(b.observations()) == 3 })
+	systest.Until(t, "three reports", func() bool { return len(b.observations()) == 3 })
 	for _, o := range b.observations() {
 		if o.TaskId != "x" || o.LeaseToken != "t-x" || o.Result != good {
 			t.Errorf("it said %v", o)
 		}
 	}
-	eventually(t, "it counts once", func() bool { return b.session.Reported.Load() == 1 })
+	systest.Until(t, "the report to be counted once", func() bool { return b.session.Reported.Load() == 1 })
 	b.stop(t)
 }
 
@@ -352,7 +338,7 @@ func TestOffline(t *testing.T) {
 	for _, result := range []controlplanev1.HealthObservation_Result{good, bad} {
 		b := start(t, 1, says(result), func(p *plane) { p.lose = 1 })
 		b.tasks <- task("x", time.Minute, time.Second, 1)
-		eventually(t, "it is told twice", func() bool { return len(b.observations()) == 2 })
+		systest.Until(t, "two reports", func() bool { return len(b.observations()) == 2 })
 		want := result
 		if result == bad {
 			want = none
@@ -375,9 +361,9 @@ func TestDrain(t *testing.T) {
 	b.tasks <- task("runs", time.Minute, time.Second, 1)
 	<-begun
 	b.tasks <- task("waits", time.Minute, time.Second, 1)
-	eventually(t, "the second one waits", func() bool { return len(b.session.tasks) == 1 })
+	systest.Until(t, "the second one to wait", func() bool { return len(b.session.tasks) == 1 })
 	b.end()
-	eventually(t, "it takes no more", func() bool { return !b.session.Connected() })
+	systest.Until(t, "the stream to close", func() bool { return !b.session.Connected() })
 	close(release)
 	if err := <-b.done; err != nil {
 		t.Errorf("it ended with %v", err)

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/host/loopback"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
@@ -28,14 +28,8 @@ const (
 
 // closedPort is an address where nobody listens.
 func closedPort(t testing.TB) *proxytest.Server {
-	address, err := loopback.Free() // an ephemeral port could go to the next listener
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := proxytest.Listen(address, proxytest.Options{Protocol: httpProxy})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s, err := proxytest.Listen(systest.New(t, "").Address(), proxytest.Options{Protocol: httpProxy}) // an ephemeral port could be reused
+	systest.Must(t, err)
 	s.Close()
 	return s
 }
@@ -52,6 +46,7 @@ func (p passwords) Check(name, password string) bool { return p[name] != "" && p
 // Every answer of the gateway's own: its status, its error in Proxy-Status, and whether the
 // connection goes on.
 func TestOwnAnswers(t *testing.T) {
+	t.Parallel()
 	soon := func(o *forward.Options) {
 		o.Limits.Headers = 300 * time.Millisecond
 		o.Dialer.HandshakeTimeout = 300 * time.Millisecond
@@ -299,10 +294,10 @@ func TestConnections(t *testing.T) {
 	if got, err := io.ReadAll(first); err != nil || !strings.HasSuffix(string(got), "\r\n\r\nok") {
 		t.Errorf("after a half-close: %q, %v", got, err)
 	}
-	eventually(t, "it is forgotten", func() bool { return g.Stats.Connections.Load() == 0 })
+	systest.Until(t, "the request to be removed", func() bool { return g.Stats.Connections.Load() == 0 })
 	g.dial()
 	g.dial()
-	eventually(t, "two are open", func() bool { return g.Stats.Connections.Load() == 2 })
+	systest.Until(t, "two open connections", func() bool { return g.Stats.Connections.Load() == 2 })
 	if got := g.say(""); !strings.HasPrefix(got, "HTTP/1.1 503 ") || !strings.Contains(got, "Connection: close\r\n") {
 		t.Errorf("the third gets %q", got)
 	}

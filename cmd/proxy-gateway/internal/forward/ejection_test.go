@@ -136,8 +136,10 @@ func TestBadProxyLeavesRotationAndReturns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
+	t.Parallel()
 	for name, fault := range map[string]int64{"drops": drops, "hangs": hangs, "502": 502, "429": 429, "407": 407} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			p := startMocks(t, 3, func(o *forward.Options, _ *rule) {
 				if fault == hangs {
 					o.Limits.Response = 3 * time.Second
@@ -299,8 +301,10 @@ func TestHungProxyIsEjectedWhenClientsTimeOutFirst(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
+	t.Parallel()
 	for name, text := range map[string]string{"GET": getShop, "CONNECT": connectShop} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			hung := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }})
 			r := through(t, hung, proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: (&mock{}).serve}))
 			r.turn = &atomic.Int64{}

@@ -16,6 +16,7 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -45,7 +46,7 @@ func TestBytesToAnUpstream(t *testing.T) {
 
 // Requests that come without waiting for answers are answered in their order.
 func TestPipelining(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		sent, _ := io.ReadAll(r.Body)
 		_, _ = fmt.Fprintf(w, "%s %s;", r.URL.Path, sent)
 	})
@@ -72,7 +73,7 @@ func TestPipelining(t *testing.T) {
 }
 
 func TestTrailersAndInformation(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Trailer", "X-Sum")
 		w.Header().Set("Link", "</style.css>")
 		w.WriteHeader(http.StatusEarlyHints)
@@ -191,7 +192,7 @@ func TestEarlyAnswer(t *testing.T) {
 func TestBodies(t *testing.T) {
 	big := make([]byte, 3<<20)
 	_, _ = rand.Read(big)
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		h := sha256.New()
 		n, err := io.Copy(h, r.Body)
 		w.Header().Set("X-Sum", fmt.Sprintf("%d %x %v", n, h.Sum(nil), err))
@@ -297,15 +298,16 @@ func TestClientLeaves(t *testing.T) {
 	if _, err := io.WriteString(conn, "POST http://shop.example/ HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the request is on its way", func() bool { return r.proxies[0].begun.Load() == 1 })
+	systest.Until(t, "the request to be in flight", func() bool { return r.proxies[0].begun.Load() == 1 })
 	_ = conn.Close()
-	eventually(t, "the upstream connection ends", func() bool { return ended.Load() == 1 })
-	eventually(t, "the proxy is released", func() bool { return r.proxies[0].held.Load() == 0 })
+	systest.Until(t, "the upstream connection to close", func() bool { return ended.Load() == 1 })
+	systest.Until(t, "the proxy to be released", func() bool { return r.proxies[0].held.Load() == 0 })
 }
 
 // Go's own client, with connections that are kept and many requests at once.
 func TestManyAtOnce(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	t.Parallel()
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		sent, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append([]byte(r.URL.Path+" "), sent...))
 	})
@@ -352,7 +354,8 @@ func TestLongUpload(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	const headers = time.Second
+	t.Parallel()
+	const headers = 3 * time.Second
 	s := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(conn net.Conn) {
 		q, err := http.ReadRequest(bufio.NewReader(conn))
 		if err != nil {
@@ -368,7 +371,7 @@ func TestLongUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 15 {
-		time.Sleep(headers / 4)
+		time.Sleep(headers * 7 / 4 / 15)
 		if _, err := io.WriteString(conn, "x"); err != nil {
 			t.Fatal(err)
 		}
@@ -397,7 +400,7 @@ func TestDeafUpstream(t *testing.T) {
 	if got := listenTo(t, bufio.NewReader(conn), http.MethodPost, "upload"); got.status != 504 && got.status != 502 || !got.close {
 		t.Errorf("answered %+v", got)
 	}
-	eventually(t, "the proxy is released", func() bool { return r.proxies[0].held.Load() == 0 })
+	systest.Until(t, "the proxy to be released", func() bool { return r.proxies[0].held.Load() == 0 })
 }
 
 type zeros struct{}

@@ -20,6 +20,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -40,8 +41,7 @@ const (
 	wait   = controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT
 	direct = controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT
 
-	// patience is for what is not a measurement.
-	patience = 30 * time.Second
+	patience = systest.Patience
 )
 
 var protocols = []controlplanev1.Proxy_Protocol{httpProxy, httpsProxy, socksProxy}
@@ -404,23 +404,6 @@ func listenTo(t testing.TB, r *bufio.Reader, method, after string) reply {
 	return out
 }
 
-// origin is a target's server.
-func origin(t testing.TB, h http.HandlerFunc) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &http.Server{Handler: h}
-	var done sync.WaitGroup
-	done.Go(func() { _ = s.Serve(l) })
-	t.Cleanup(func() {
-		_ = s.Close()
-		done.Wait()
-	})
-	return l.Addr().String()
-}
-
 // echo is a target that sends back what it gets, and "bye" after its end.
 func echo(t testing.TB) string {
 	t.Helper()
@@ -468,16 +451,6 @@ func listen(t testing.TB, serve func(net.Conn)) string {
 		work.Wait()
 	})
 	return l.Addr().String()
-}
-
-// eventually waits for something that is true sooner or later.
-func eventually(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in %v: %s", patience, what)
-		}
-	}
 }
 
 func addrPort(t testing.TB, text string) netip.AddrPort {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -18,7 +19,7 @@ import (
 // TestDirectByWhatHolds: a request that found its routing, and then no proxy because the
 // snapshot has ended or another one says otherwise, does not go without one.
 func TestDirectByWhatHolds(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "direct") })
+	at := systest.Serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "direct") })
 	port := addrPort(t, at).Port()
 	policy, err := target.Compile(&controlplanev1.TargetPolicy{AllowPrivate: true, AllowPorts: []uint32{uint32(port)}}, target.Own{})
 	if err != nil {

@@ -9,16 +9,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 // curl gets pages through the gateway, with and without TLS, through each kind of proxy.
 func TestCurl(t *testing.T) {
-	curl, err := exec.LookPath("curl")
-	if err != nil {
-		t.Skip("missing tool: curl")
-	}
-	plain := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	t.Parallel()
+	curl := systest.Tool(t, "curl")
+	plain := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "plain "+r.Method+" "+r.Host+r.URL.Path)
 	})
 	secured := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
@@ -90,7 +91,7 @@ func TestAmbiguousFraming(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
-	eventually(t, "nothing is under way", func() bool { return g.Stats.Connections.Load() == 0 })
+	systest.Until(t, "no request in flight", func() bool { return g.Stats.Connections.Load() == 0 })
 	if led.Load() != 0 {
 		t.Errorf("%d requests came through that were none", led.Load())
 	}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -160,7 +161,7 @@ func TestIdlePerProxy(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "both are on their way", func() bool { return len(s.served()) == 2*(round+1) })
+		systest.Until(t, "both requests to be in flight", func() bool { return len(s.served()) == 2*(round+1) })
 		s.let <- struct{}{}
 		s.let <- struct{}{}
 		for _, conn := range []net.Conn{first, second} {
@@ -168,7 +169,7 @@ func TestIdlePerProxy(t *testing.T) {
 				t.Errorf("answered %+v", got)
 			}
 		}
-		eventually(t, "both have ended", func() bool { return r.proxies[0].held.Load() == 0 })
+		systest.Until(t, "both requests to finish", func() bool { return r.proxies[0].held.Load() == 0 })
 		if s.Accepted() != accepted {
 			t.Errorf("%d connections were made, want %d", s.Accepted(), accepted)
 		}
@@ -220,7 +221,7 @@ func TestClosedIdleConnection(t *testing.T) {
 		if got := talk(t, conn, in, http.MethodGet, getShop); got.status != 200 {
 			t.Fatalf("request %d is answered %+v", n, got)
 		}
-		eventually(t, "the upstream closed", func() bool { return int(conns.Load()) == n+1 })
+		systest.Until(t, "the upstream to close", func() bool { return int(conns.Load()) == n+1 })
 	}
 }
 
@@ -252,7 +253,7 @@ func addresses(texts ...string) (out []netip.Addr) {
 // PINNED: the gateway resolves, judges and sends the address, and the target's server
 // still learns its name.
 func TestPinned(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Host) })
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Host) })
 	for _, protocol := range protocols {
 		p := proxytest.Start(t, proxytest.Options{Protocol: protocol, Hosts: map[string]string{"192.0.2.7:80": at, "192.0.2.7:443": at}})
 		r := through(t, p)
@@ -298,7 +299,7 @@ func TestPinned(t *testing.T) {
 // DIRECT is where nothing is available and the routing says so, at an address that was
 // judged when it was dialled; a name that changes its address between does not help.
 func TestDirect(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "direct "+r.Host+r.URL.Path) })
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "direct "+r.Host+r.URL.Path) })
 	port := addrPort(t, at).Port()
 	private := func(p *controlplanev1.TargetPolicy) *target.Policy {
 		p.AllowPorts = []uint32{uint32(port), 80}
@@ -397,13 +398,13 @@ func TestWaiting(t *testing.T) {
 	}
 	const many, one = "bWFueTp4", "b25lOng="
 	send("many", many)
-	eventually(t, "the first has the place", func() bool { return r.proxies[0].begun.Load() == 1 })
+	systest.Until(t, "the first request to get the slot", func() bool { return r.proxies[0].begun.Load() == 1 })
 	for range 18 {
 		send("many", many)
 	}
-	eventually(t, "18 wait", func() bool { return g.Stats.Waiting.Load() == 18 && g.Queued() == 18 })
+	systest.Until(t, "18 waiting requests", func() bool { return g.Stats.Waiting.Load() == 18 && g.Queued() == 18 })
 	send("one", one)
-	eventually(t, "19 wait", func() bool { return g.Stats.Waiting.Load() == 19 && g.Queued() == 19 })
+	systest.Until(t, "19 waiting requests", func() bool { return g.Stats.Waiting.Load() == 19 && g.Queued() == 19 })
 	conn := g.dial()
 	if got := talk(t, conn, bufio.NewReader(conn), http.MethodGet, "GET http://shop.example/ HTTP/1.1\r\nHost: x\r\nProxy-Authorization: Basic "+one+"\r\n\r\n"); got.status != 503 || got.header.Get("Retry-After") == "" {
 		t.Errorf("who finds the queue full is answered %+v", got)
@@ -413,7 +414,7 @@ func TestWaiting(t *testing.T) {
 	if at := slices.Index(order, "one"); len(order) != 20 || at < 1 || at > 2 {
 		t.Errorf("served in the order %v", order)
 	}
-	eventually(t, "nothing is held and nobody waits", func() bool {
+	systest.Until(t, "no leases and no waiting requests", func() bool {
 		return r.proxies[0].held.Load() == 0 && g.Stats.Waiting.Load() == 0
 	})
 }
@@ -440,7 +441,7 @@ func TestWaitingEnds(t *testing.T) {
 	g.view.set(patient)
 	waits := func() {
 		t.Helper()
-		eventually(t, "it waits", func() bool { return g.Stats.Waiting.Load() == 1 })
+		systest.Until(t, "the request to wait", func() bool { return g.Stats.Waiting.Load() == 1 })
 	}
 	// A snapshot brings a proxy with room.
 	if _, err := io.WriteString(conn, getShop); err != nil {
@@ -460,7 +461,7 @@ func TestWaitingEnds(t *testing.T) {
 	}
 	waits()
 	_ = conn.Close()
-	eventually(t, "its place is free", func() bool { return g.Stats.Waiting.Load() == 0 })
+	systest.Until(t, "its slot to be released", func() bool { return g.Stats.Waiting.Load() == 0 })
 	// The client leaves after it sent what is not read yet.
 	conn = g.dial()
 	if _, err := io.WriteString(conn, getShop+getShop); err != nil {
@@ -468,7 +469,7 @@ func TestWaitingEnds(t *testing.T) {
 	}
 	waits()
 	_ = conn.Close()
-	eventually(t, "its place is free", func() bool { return g.Stats.Waiting.Load() == 0 })
+	systest.Until(t, "its slot to be released", func() bool { return g.Stats.Waiting.Load() == 0 })
 	// The routing goes.
 	conn = g.dial()
 	in = bufio.NewReader(conn)
@@ -481,13 +482,13 @@ func TestWaitingEnds(t *testing.T) {
 	if got := listenTo(t, in, http.MethodGet, getShop); got.status != 421 {
 		t.Errorf("without its routing: %+v", got)
 	}
-	eventually(t, "nothing is held", func() bool { return roomy.proxies[0].held.Load() == 0 })
+	systest.Until(t, "all leases to be released", func() bool { return roomy.proxies[0].held.Load() == 0 })
 }
 
 // Snapshots that come all the time change nothing for the requests that run meanwhile:
 // none fails, and nothing is held or kept for what is gone.
 func TestChangesUnderLoad(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		sent, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(sent)
 	})
@@ -534,14 +535,14 @@ func TestChangesUnderLoad(t *testing.T) {
 	g.view.set()
 	g.Changed()
 	for _, p := range []*proxytest.Server{a, b} {
-		eventually(t, "all connections to a proxy that is gone are closed", func() bool { return p.Open() == 0 })
+		systest.Until(t, "the connections to the removed proxy to close", func() bool { return p.Open() == 0 })
 	}
 }
 
 // A proxy that dies takes with it what was on it; every request after that is answered by
 // another one, also those that would have been on its kept connections.
 func TestAProxyDies(t *testing.T) {
-	at := origin(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "ok") })
+	at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "ok") })
 	hosts := map[string]string{"shop.example:80": at}
 	dies := proxytest.Start(t, proxytest.Options{Protocol: socksProxy, Hosts: hosts})
 	lives := proxytest.Start(t, proxytest.Options{Protocol: socksProxy, Hosts: hosts})

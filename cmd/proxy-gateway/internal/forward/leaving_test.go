@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -17,6 +18,7 @@ import (
 // given up and its proxy released at once, not when the upstream has answered, and no other
 // proxy is tried. One that has said all and only listens is still answered.
 func TestClientLeavesWhileItsUpstreamIsOpened(t *testing.T) {
+	t.Parallel()
 	const size = 40_000 // more than the gateway reads with the head, and the system takes it at once
 	for _, c := range []struct {
 		name, text string
@@ -70,8 +72,7 @@ func TestClientLeavesWhileItsUpstreamIsOpened(t *testing.T) {
 			if _, err := io.WriteString(conn, c.text); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "its upstream is being connected to", func() bool { return slow.Accepted() == 1 })
-			began := time.Now()
+			systest.Until(t, "the upstream connection", func() bool { return slow.Accepted() == 1 })
 			c.end(conn)
 			if c.want == 0 {
 				select {
@@ -79,9 +80,8 @@ func TestClientLeavesWhileItsUpstreamIsOpened(t *testing.T) {
 				case <-time.After(patience):
 					t.Fatal("nobody gives up")
 				}
-				eventually(t, "its place is free", func() bool { return r.proxies[0].held.Load() == 0 })
-				t.Logf("noticed after %v", time.Since(began).Round(time.Millisecond))
-				eventually(t, "the connection is forgotten", func() bool { return g.Stats.Connections.Load() == 0 })
+				systest.Until(t, "its slot to be released", func() bool { return r.proxies[0].held.Load() == 0 })
+				systest.Until(t, "the connection to be removed", func() bool { return g.Stats.Connections.Load() == 0 })
 				if n := r.proxies[1].picked.Load(); n != 0 || len(g.seen()) != 0 {
 					t.Errorf("another proxy was picked %d times; reported %v", n, g.seen())
 				}

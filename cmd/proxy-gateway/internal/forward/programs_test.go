@@ -11,17 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 // program runs a program, and skips where there is none.
 func program(t *testing.T, env []string, name string, args ...string) string {
 	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Skipf("missing tool: %s", name)
-	}
-	cmd := exec.CommandContext(t.Context(), path, args...)
+	cmd := exec.CommandContext(t.Context(), systest.Tool(t, name), args...)
 	cmd.Env = append(os.Environ(), env...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -34,6 +31,7 @@ func program(t *testing.T, env []string, name string, args ...string) string {
 
 // git clones over https through each kind of proxy.
 func TestGit(t *testing.T) {
+	t.Parallel()
 	home := t.TempDir()
 	env := []string{
 		"HOME=" + home, "GIT_CONFIG_NOSYSTEM=1", "GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@b", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@b", "GIT_TERMINAL_PROMPT=0",
@@ -61,13 +59,15 @@ func TestGit(t *testing.T) {
 
 // Node's own client sends requests in absolute form, and TLS through CONNECT.
 func TestNode(t *testing.T) {
+	t.Parallel()
+	systest.Tool(t, "node")
 	hello := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sent, _ := io.ReadAll(r.Body)
 		_, _ = io.WriteString(w, r.Method+" "+r.Host+" "+string(sent)+"\n")
 	})
 	secured := httptest.NewTLSServer(hello)
 	defer secured.Close()
-	hosts := map[string]string{"shop.example:80": origin(t, hello), "shop.example:443": strings.TrimPrefix(secured.URL, "https://")}
+	hosts := map[string]string{"shop.example:80": systest.Serve(t, hello), "shop.example:443": strings.TrimPrefix(secured.URL, "https://")}
 	script := `const http = require("http"), tls = require("tls"), [host, port] = process.argv[1].split(":");
 const agent = new http.Agent({keepAlive: true});
 const ask = (how, body) => new Promise((done, fail) => {

@@ -1,21 +1,16 @@
 package forward_test
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/host/loopback"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
@@ -40,34 +35,14 @@ shutdown_lifetime 0 seconds
 // startProgram runs a proxy until the test ends, and returns its port. PORT and FILE are
 // replaced in its arguments and configuration.
 func startProgram(t *testing.T, name, arguments, config string) uint16 {
-	if _, err := exec.LookPath(name); err != nil {
-		t.Skipf("missing tool: %s", name)
-	}
-	address, err := loopback.Free()
-	if err != nil {
-		t.Fatal(err)
-	}
-	port, file := addrPort(t, address).Port(), filepath.Join(t.TempDir(), "proxy.conf")
-	fill := strings.NewReplacer("PORT", fmt.Sprint(port), "FILE", file)
-	if err := os.WriteFile(file, []byte(fill.Replace(config)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), name)
-	for argument := range strings.FieldsSeq(arguments) {
-		cmd.Args = append(cmd.Args, fill.Replace(argument))
-	}
-	var output bytes.Buffer
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, patience
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // Squid removes its shared memory
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := cmd.Wait(); t.Failed() {
-			t.Logf("%v\n%.2000s", err, &output)
-		}
-	})
-	eventually(t, name+" listens", func() bool {
+	program, s := systest.Tool(t, name), systest.New(t, "")
+	address := s.Address()
+	port := addrPort(t, address).Port()
+	fill := strings.NewReplacer("PORT", fmt.Sprint(port), "FILE", s.Path("proxy.conf"))
+	s.Write("proxy.conf", fill.Replace(config))
+	p := s.Start(name, nil, program, strings.Fields(fill.Replace(arguments))...)
+	t.Cleanup(func() { p.Stop(patience) }) // Squid removes its shared memory
+	systest.Until(t, name, func() bool {
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})
@@ -78,6 +53,7 @@ func TestRealProxies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
+	t.Parallel()
 	for _, c := range []struct {
 		name, arguments, config string
 		protocol                controlplanev1.Proxy_Protocol
@@ -87,9 +63,10 @@ func TestRealProxies(t *testing.T) {
 		{"microsocks", "-i 127.0.0.1 -p PORT -u user -P secret", "", socksProxy},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			via := upstream.Proxy{Protocol: c.protocol, Host: "127.0.0.1", Port: startProgram(t, c.name, c.arguments, c.config), Username: "user", Password: "secret"}
 			var posts sync.Map
-			at := origin(t, func(w http.ResponseWriter, r *http.Request) {
+			at := systest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				if r.Method == http.MethodPost {
 					if _, twice := posts.LoadOrStore(r.URL.Path, true); twice {

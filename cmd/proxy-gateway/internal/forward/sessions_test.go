@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -40,7 +41,7 @@ func TestConcurrentFirstRequestsShareAProxy(t *testing.T) {
 				conns = append(conns, p.dial())
 				_, _ = io.WriteString(conns[i], connectShop)
 			}
-			eventually(t, "all handshakes reach one proxy", func() bool { return first.Accepted() == 6 })
+			systest.Until(t, "all handshakes to reach one proxy", func() bool { return first.Accepted() == 6 })
 			release()
 			want := first.Proxy().GetProxyId()
 			if !works {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -101,7 +102,7 @@ func TestTunnelsCarryMuch(t *testing.T) {
 		if !bytes.Equal(<-arrived, want[:]) {
 			t.Errorf("%v: something else arrived", protocol)
 		}
-		eventually(t, "the tunnel is no more", func() bool { return g.Stats.Tunnels.Load() == 0 })
+		systest.Until(t, "the tunnel to close", func() bool { return g.Stats.Tunnels.Load() == 0 })
 		if up, down := g.Stats.Up.Load(), g.Stats.Down.Load(); up != size || down != size {
 			t.Errorf("%v: counted %d up, %d down", protocol, up, down)
 		}
@@ -131,12 +132,11 @@ func TestIdleTunnels(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	hold := make(chan struct{})
+	t.Parallel()
 	at := listen(t, func(c net.Conn) {
 		_, _ = io.Copy(io.Discard, c)
-		<-hold
+		<-t.Context().Done()
 	})
-	defer close(hold)
 	for name, c := range map[string]struct {
 		limits forward.Limits
 		half   bool
@@ -147,8 +147,8 @@ func TestIdleTunnels(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g, r := tunnelTo(t, at, func(o *forward.Options) { o.Limits = c.limits })
-			conn, in := g.open()
 			begin := time.Now()
+			conn, in := g.open()
 			if c.half {
 				_ = conn.CloseWrite()
 			}
@@ -156,13 +156,14 @@ func TestIdleTunnels(t *testing.T) {
 			if took := time.Since(begin); err == nil || errors.Is(err, os.ErrDeadlineExceeded) || took < 300*time.Millisecond {
 				t.Errorf("it ends after %v: %v", took, err)
 			}
-			eventually(t, "the proxy is released", func() bool { return r.proxies[0].held.Load() == 0 })
+			systest.Until(t, "the proxy to be released", func() bool { return r.proxies[0].held.Load() == 0 })
 		})
 	}
 	t.Run("busy", func(t *testing.T) {
-		g, _ := tunnelTo(t, echo(t), func(o *forward.Options) { o.Limits.Idle = time.Second })
+		t.Parallel()
+		g, _ := tunnelTo(t, echo(t), func(o *forward.Options) { o.Limits.Idle = 3 * time.Second })
 		conn, in := g.open()
-		for begin := time.Now(); time.Since(begin) < 3*time.Second; time.Sleep(50 * time.Millisecond) {
+		for begin := time.Now(); time.Since(begin) < 9*time.Second; time.Sleep(50 * time.Millisecond) {
 			if _, err := io.WriteString(conn, "x"); err != nil {
 				t.Fatal(err)
 			}
@@ -172,15 +173,16 @@ func TestIdleTunnels(t *testing.T) {
 		}
 	})
 	t.Run("one direction only", func(t *testing.T) {
+		t.Parallel()
 		at := listen(t, func(c net.Conn) {
 			for range 60 {
 				if _, err := io.WriteString(c, "x"); err != nil {
 					return
 				}
-				time.Sleep(50 * time.Millisecond)
+				time.Sleep(150 * time.Millisecond)
 			}
 		})
-		g, _ := tunnelTo(t, at, func(o *forward.Options) { o.Limits.Idle = time.Second })
+		g, _ := tunnelTo(t, at, func(o *forward.Options) { o.Limits.Idle = 3 * time.Second })
 		_, in := g.open()
 		if got, err := io.ReadAll(in); err != nil || len(got) != 60 {
 			t.Errorf("%d bytes, %v", len(got), err)
@@ -225,13 +227,14 @@ func TestBrokenTunnels(t *testing.T) {
 		case <-time.After(patience):
 			t.Errorf("the %s breaks off, and the target does not learn it", who)
 		}
-		eventually(t, "the tunnel is no more", func() bool { return g.Stats.Tunnels.Load() == 0 })
+		systest.Until(t, "the tunnel to close", func() bool { return g.Stats.Tunnels.Load() == 0 })
 	}
 }
 
 // A drain: connections without a request end first, a request that runs is answered and its
 // connection closed, a tunnel goes on until the limit and is then cut.
 func TestDrain(t *testing.T) {
+	t.Parallel()
 	gate := make(chan struct{})
 	slow := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -255,8 +258,8 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	tunnel, through := g.open()
-	eventually(t, "a request and a tunnel run", func() bool { return r.proxies[0].begun.Load() == 2 && g.Stats.Connections.Load() == 3 })
-	const limit = 2 * time.Second
+	systest.Until(t, "a request and a tunnel", func() bool { return r.proxies[0].begun.Load() == 2 && g.Stats.Connections.Load() == 3 })
+	const limit = 6 * time.Second
 	done := make(chan time.Duration)
 	begin := time.Now()
 	_ = g.listener.Close()

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -92,7 +93,7 @@ func TestNobodyGoesAhead(t *testing.T) {
 	if _, err := io.WriteString(first, getPath("first", manyLogin)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first one waits", func() bool { return g.Queued() == 1 })
+	systest.Until(t, "the first request to wait", func() bool { return g.Queued() == 1 })
 	room := &rule{Routing: r.Routing, proxies: []*proxy{{id: r.proxies[0].id, version: 1, at: r.proxies[0].at, capacity: 1}}}
 	g.view.set(room) // and nobody was woken for it
 	if _, err := io.WriteString(second, getPath("second", oneLogin)); err != nil {
@@ -133,7 +134,7 @@ func TestRulesChangeWhileOneWaits(t *testing.T) {
 			if _, err := io.WriteString(conn, getShop); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "it waits", func() bool { return g.Stats.Waiting.Load() == 1 })
+			systest.Until(t, "the request to wait", func() bool { return g.Stats.Waiting.Load() == 1 })
 			now := &rule{Routing: r.Routing, proxies: []*proxy{{id: r.proxies[0].id, version: 1, at: r.proxies[0].at, capacity: 1}}}
 			c.change(now)
 			g.view.set(now)
@@ -141,7 +142,7 @@ func TestRulesChangeWhileOneWaits(t *testing.T) {
 			if got := listenTo(t, bufio.NewReader(conn), http.MethodGet, getShop); got.status != c.status {
 				t.Errorf("answered %+v, want %d", got, c.status)
 			}
-			eventually(t, "the place is free", func() bool { return now.proxies[0].held.Load() == 0 })
+			systest.Until(t, "a free slot", func() bool { return now.proxies[0].held.Load() == 0 })
 		})
 	}
 }
@@ -177,7 +178,7 @@ func TestWaitingRoundAfterRound(t *testing.T) {
 		if _, err := io.WriteString(hold, getPath("hold", manyLogin)); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the place is taken", func() bool { return r.proxies[0].begun.Load() == 1 })
+		systest.Until(t, "the slot to be taken", func() bool { return r.proxies[0].begun.Load() == 1 })
 		var all sync.WaitGroup
 		var waiting int64
 		inLine := make(chan struct{})
@@ -187,7 +188,7 @@ func TestWaitingRoundAfterRound(t *testing.T) {
 				t.Fatal(err)
 			}
 			if waiting++; lasting {
-				eventually(t, "it is in line", func() bool { return g.Stats.Waiting.Load() == waiting && g.Queued() == waiting })
+				systest.Until(t, "the request to be queued", func() bool { return g.Stats.Waiting.Load() == waiting && g.Queued() == waiting })
 			}
 			all.Go(func() {
 				defer func() { _ = conn.Close() }()
@@ -238,7 +239,7 @@ func TestWaitingRoundAfterRound(t *testing.T) {
 		if at := slices.Index(s.served()[before:], "/one"); lasting && (at < 1 || at > 2) { // after /hold and one of the many
 			t.Errorf("round %d: served in the order %v", round, s.served()[before:])
 		}
-		eventually(t, "nothing is held and nobody waits", func() bool {
+		systest.Until(t, "no leases and no waiting requests", func() bool {
 			p := r.proxies[0]
 			return p.held.Load() == 0 && p.begun.Load() == 0 && g.Stats.Waiting.Load() == 0 && g.Stats.Connections.Load() == 0
 		})
@@ -264,7 +265,7 @@ func TestWaitingByAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		waiting++
-		eventually(t, "it is in line", func() bool {
+		systest.Until(t, "the request to be queued", func() bool {
 			return r.proxies[0].begun.Load() == 1 && g.Stats.Waiting.Load() == waiting && g.Queued() == waiting
 		})
 		all.Go(func() {
@@ -301,12 +302,12 @@ func TestWaitingForOnesOwn(t *testing.T) {
 	if _, err := io.WriteString(first, getPath("hold", manyLogin)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "many holds its own proxy", func() bool { return r.proxies[0].begun.Load() == 1 })
+	systest.Until(t, "many to use its own proxy", func() bool { return r.proxies[0].begun.Load() == 1 })
 	second := g.dial()
 	if _, err := io.WriteString(second, getPath("second", manyLogin)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "many waits for it", func() bool { return g.Stats.Waiting.Load() == 1 })
+	systest.Until(t, "many to wait for its proxy", func() bool { return g.Stats.Waiting.Load() == 1 })
 	for range 3 {
 		other := g.dial()
 		if got := talk(t, other, bufio.NewReader(other), http.MethodGet, getPath("other", oneLogin)); got.status != 200 {
