@@ -100,7 +100,8 @@ func (w *world) check(c caller, upstream string, e errand, r reply) error {
 // a body, in absolute form and through CONNECT. The gateways ask for a login, and whoever
 // has none is told 407 and nothing else.
 func TestClients(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := newWorld(t, demoSizes)
 	ctx := t.Context()
 	for _, c := range w.callers() {
 		began, n := time.Now(), 0

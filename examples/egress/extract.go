@@ -50,7 +50,7 @@ func (s *stage) extract(ctx context.Context) error {
 	if err := s.holdAll(life, upstream, &downloads); err != nil {
 		return err
 	}
-	s.story.tell("a download runs through each of the %d proxies of %s", sizes[upstream], upstream)
+	s.story.tell("a download runs through each of the %d proxies of %s", s.sizes[upstream], upstream)
 
 	x := &extraction{}
 	asked := time.Now()

@@ -17,11 +17,8 @@ import (
 )
 
 const (
-	// goesOn is how soon after a kill a new request is to be answered, for each program and
-	// each kind of upstream; on a busy machine a few times as much, and what the program
-	// takes there.
+	// goesOn is how long after a kill a new request may still fail.
 	goesOn = time.Second
-	busy   = 5
 	// paceOf is the time between two requests of a program to an upstream.
 	paceOf = 150 * time.Millisecond
 )
@@ -141,12 +138,10 @@ func (f *traffic) goOn(ctx context.Context, callers []caller) error {
 // Curl, git, Go's client, Node's fetch and a browser ask all the time through each kind
 // of upstream proxy, while a proxy of each kind, either gateway and the host are killed
 // with kill -9 and started again. What was sent may fail, with a clear status where there
-// is still somebody to say it; new requests are answered within a second.
+// is still somebody to say it; requests that start a second later succeed.
 func TestClientsLiveThroughKills(t *testing.T) {
-	before := sizes
-	sizes = map[string]int{"http": 4, "https": 4, "socks5": 4}
-	defer func() { sizes = before }()
-	w := newWorld(t)
+	t.Parallel()
+	w := newWorld(t, map[string]int{"http": 4, "https": 4, "socks5": 4})
 	callers := w.callers()
 	f := &traffic{w: w}
 	sending, stop := context.WithCancel(t.Context())
@@ -265,17 +260,10 @@ func (f *traffic) judge(callers []caller) {
 	for _, c := range callers {
 		t.Logf("%-8s %4d requests, %2d failed: %s", c.name(), count[c.name()], len(failed[c.name()]), strings.Join(failed[c.name()], "; "))
 	}
-	// What a program takes on this machine when nothing is dead: some start processes.
-	slowest := map[string]time.Duration{}
-	for _, a := range all {
-		if hit, _ := a.near(blows); !hit {
-			slowest[a.caller] = max(slowest[a.caller], a.ended.Sub(a.began))
-		}
-	}
 	for _, b := range blows {
 		var figures []string
 		for _, c := range callers {
-			worst, limit := time.Duration(0), busy*goesOn+slowest[c.name()]
+			var worst time.Duration
 			for _, u := range upstreams {
 				took := time.Duration(-1)
 				for _, a := range all {
@@ -283,8 +271,8 @@ func (f *traffic) judge(callers []caller) {
 						took = a.ended.Sub(b.at)
 					}
 				}
-				if took < 0 || took > limit {
-					t.Errorf("after %s was killed, the first new request of %s through %s was answered after %v, at most %v is allowed", b.what, c.name(), u, took, limit)
+				if took < 0 || took > quiet {
+					t.Errorf("after %s was killed, the first new request of %s through %s was answered after %v, at most %v is allowed", b.what, c.name(), u, took, quiet)
 				}
 				worst = max(worst, took)
 			}

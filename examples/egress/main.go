@@ -112,7 +112,7 @@ func show(ctx context.Context, p programs, out io.Writer) error {
 	}
 	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("timed out after %s", longest))
 	defer cancel()
-	s := &stage{programs: p, dir: dir, story: newStory(out), spawn: spawn.New(spawn.Environ(os.Environ(), dir))}
+	s := &stage{programs: p, dir: dir, sizes: demoSizes, story: newStory(out), spawn: spawn.New(spawn.Environ(os.Environ(), dir))}
 	playErr := s.play(whole)
 	if playErr != nil && ctx.Err() == nil && whole.Err() != nil {
 		playErr = fmt.Errorf("%w: %w", context.Cause(whole), playErr)

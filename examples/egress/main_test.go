@@ -28,6 +28,7 @@ func build(t *testing.T) string {
 // was answered. The program judges it; it is not to say so without having seen it, and to
 // leave nothing behind.
 func TestEgress(t *testing.T) {
+	t.Parallel()
 	dir := build(t)
 	cmd := spawntest.Command(t, filepath.Join(dir, "egress"), "-bin", dir)
 	began := time.Now()

@@ -97,7 +97,7 @@ func (s *stage) startProxies(ctx context.Context) error {
 			return err
 		}
 	}
-	s.story.tell("%d password-protected upstream proxies are listening: %s", len(s.proxies), kinds())
+	s.story.tell("%d password-protected upstream proxies are listening: %s", len(s.proxies), s.kinds())
 	return s.writeFiles()
 }
 
@@ -136,10 +136,10 @@ func (s *stage) startPlane(ctx context.Context) error {
 	return nil
 }
 
-func kinds() string {
+func (s *stage) kinds() string {
 	var parts []string
 	for _, u := range upstreams {
-		parts = append(parts, fmt.Sprintf("%d %s", sizes[u], u))
+		parts = append(parts, fmt.Sprintf("%d %s", s.sizes[u], u))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -36,7 +36,7 @@ const (
 // last one is extracted.
 var (
 	upstreams = []string{"http", "https", "socks5"}
-	sizes     = map[string]int{"http": 4, "https": 2, "socks5": 4}
+	demoSizes = map[string]int{"http": 4, "https": 2, "socks5": 4}
 )
 
 // stage is everything that is running, and what was seen of it.
@@ -46,6 +46,7 @@ type stage struct {
 	story    *story
 	spawn    *spawn.Spawner
 	password string
+	sizes    map[string]int // proxies per upstream
 
 	grpc, http string // the host's addresses, the same after its restart
 	host       *spawn.Child
@@ -135,7 +136,7 @@ func (s *stage) startTargets() error {
 	}
 	s.clients, s.missing, s.closeAll = newClients(s.dir, s.roots, pem)
 	for _, u := range upstreams {
-		for range sizes[u] {
+		for range s.sizes[u] {
 			if err := s.addProxy(u, certificate); err != nil {
 				return err
 			}

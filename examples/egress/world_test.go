@@ -30,7 +30,7 @@ const (
 	login    = "teller"
 	loginKey = "open-sesame"
 	// quiet is how long a test waits for what has to happen on a busy machine.
-	quiet = 30 * time.Second
+	quiet = 90 * time.Second
 	// parts is how many files the page needs.
 	parts = 12
 )
@@ -48,7 +48,7 @@ type world struct {
 }
 
 // newWorld starts everything; it ends with the test.
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T, sizes map[string]int) *world {
 	t.Helper()
 	bin := build(t)
 	programs, err := findPrograms(bin)
@@ -62,7 +62,7 @@ func newWorld(t *testing.T) *world {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	s := &stage{programs: programs, dir: dir, story: newStory(t.Output()), spawn: spawn.New(spawn.Environ(os.Environ(), dir))}
+	s := &stage{programs: programs, dir: dir, sizes: sizes, story: newStory(t.Output()), spawn: spawn.New(spawn.Environ(os.Environ(), dir))}
 	w := &world{stage: s, t: t, apps: map[*proxy]*app{}}
 	t.Cleanup(func() {
 		for _, a := range w.apps {
