@@ -45,7 +45,7 @@ RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,servi
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 
 # Packages that test separately built programs, which the race detector does not see.
-PROGRAM_PKGS := $(LONG_PKGS) ./cmd/internal/systest/soak ./cmd/dona/internal/e2e ./cmd/dona/internal/scaffold
+PROGRAM_PKGS := $(LONG_PKGS) ./cmd/internal/systest/soak ./cmd/internal/systest/cli ./cmd/dona/internal/scaffold
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
