@@ -27,7 +27,7 @@ import (
 // A checker uses the proxies' credentials without exposing them in its log or metrics,
 // and exits cleanly on SIGTERM.
 func TestChecker(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	secrets := t.TempDir()
 	systest.Must(t, os.WriteFile(filepath.Join(secrets, "dc"), []byte("ada:planted-password\n"), 0o600))
 	p := startPool(t, "--pool-secrets-dir", secrets)
@@ -55,7 +55,7 @@ func TestChecker(t *testing.T) {
 
 // The tasks of a killed checker are reassigned when their leases expire.
 func TestCheckerKilled(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	p := startPool(t)
 	c := p.startChecker("paris")
 	// The proxies are slow, so that checks are in flight at the kill.
@@ -71,7 +71,7 @@ func TestCheckerKilled(t *testing.T) {
 
 // A probe plugin that is installed while the checker runs is used without a restart.
 func TestNewProbe(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	p, dir := startPool(t), t.TempDir()
 	c := p.startChecker("paris", "-plugin-dir", dir)
 	p.publish(startProxies(t, 3, proxytest.Options{Status: 500}), "check: {probe: "+newProbe+"}")
@@ -119,7 +119,7 @@ func reportFailures(ctx context.Context, api controlplanev1.CheckerControlPlaneC
 // Unless another checker agrees, one checker can make at most half of an upstream
 // suspect and no proxy unhealthy. All proxies recover when it stops.
 func TestOneCheckerSaysAllDown(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	p := startPool(t)
 	c := p.startChecker("honest")
 	p.publish(startProxies(t, 8, proxytest.Options{}), "")

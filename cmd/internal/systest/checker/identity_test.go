@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
@@ -37,7 +36,7 @@ func (*registry) StreamCheckTasks(_ *controlplanev1.StreamCheckTasksRequest, str
 // With -auto-identity, the checker and instance IDs come from the certificate, which
 // must be a checker's and have a private key file.
 func TestAutoIdentity(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	s, ca := systest.New(t, systest.Programs(t)), svidtest.NewCA(t, "prod.example")
 	own, r := ca.Source("/host/h1"), &registry{}
 	l, err := net.Listen("tcp", s.Address())
@@ -56,11 +55,11 @@ func TestAutoIdentity(t *testing.T) {
 	}
 
 	ca.Source("/prod/worker/w7").Write(t, s.Path())
-	if out, code := s.Exec(nil, program, args...); code != startup.ExitUsage || !strings.Contains(out, "/checker/<checker id>") {
+	if out, code := s.Exec(nil, program, args...); code != systest.ExitUsage || !strings.Contains(out, "/checker/<checker id>") {
 		t.Errorf("with a worker's certificate: %d %s", code, out)
 	}
 	systest.Must(t, os.Chmod(s.Path("key.pem"), 0o644))
-	if out, code := s.Exec(nil, program, args...); code != startup.ExitConfig || !strings.Contains(out, "chmod 600") {
+	if out, code := s.Exec(nil, program, args...); code != systest.ExitConfig || !strings.Contains(out, "chmod 600") {
 		t.Errorf("with a key that others can read: %d %s", code, out)
 	}
 }

@@ -24,7 +24,7 @@ func (p *pool) count(state string) int {
 // interval. With a tenth of the proxies dead, no check is missed or repeated, further
 // failures are detected, and no observation is lost.
 func TestCrowd(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	const (
 		all, living = 2000, 1800
 		interval    = 6 * time.Second

@@ -144,7 +144,7 @@ func (l *link) relay(listener net.Listener, dial func() (net.Conn, error)) {
 // the outage. In a silent outage, checks time out and their reports arrive afterwards.
 // The checker still detects a proxy that really dies.
 func TestCheckerOffline(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	if os.Geteuid() != 0 {
 		t.Skip("network namespaces require root")
 	}

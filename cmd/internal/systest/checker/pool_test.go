@@ -35,13 +35,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func longTest(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
-}
-
 // pool is a host with one upstream.
 type pool struct {
 	*systest.Host

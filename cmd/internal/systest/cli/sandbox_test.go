@@ -42,13 +42,10 @@ type sandbox struct {
 }
 
 func newSandbox(t *testing.T, tools ...string) *sandbox {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	systest.Long(t)
 	for _, tool := range append(tools, "bash") {
 		systest.Tool(t, tool)
 	}
-	t.Parallel()
 	bin := systest.Programs(t)
 	s := &sandbox{T: t, System: systest.New(t, bin)}
 	s.must(os.Symlink(bin, s.Path("bin")))

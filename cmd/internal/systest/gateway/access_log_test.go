@@ -20,7 +20,7 @@ import (
 // The process applies a snapshot's ban statuses, rotates in order across snapshots, and
 // logs a session that is shared between its HTTP and SOCKS5 listeners.
 func TestRotationSessionsAndAccessLog(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	content := snapshot(t, fail)
 	content.Routings[0].BanStatuses = []uint32{429}
 	for _, status := range []int{200, 200, 429} {

@@ -19,7 +19,7 @@ import (
 )
 
 func TestPasswordsAreReadAgain(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, fail))
 	password := host.system.Write("alice", "old\n")
 	g := startGateway(t, host, plaintext+"gateway: {upstreams: {allow: [loopback]}, clients: [{name: alice, passwordFile: "+password+"}]}")
@@ -36,7 +36,7 @@ func TestPasswordsAreReadAgain(t *testing.T) {
 
 // The gateway's own listeners are never targets, whatever the policy allows.
 func TestOwnAddresses(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	content := snapshot(t, fail)
 	policy := &controlplanev1.TargetPolicy{AllowPrivate: true}
 	for port := uint32(1); port <= 65535; port++ {
@@ -53,7 +53,7 @@ func TestOwnAddresses(t *testing.T) {
 
 // With -auto-identity, the worker and instance IDs come from the certificate.
 func TestAutoIdentity(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	ca := svidtest.NewCA(t, "prod.example")
 	own := ca.Source("/host/h1")
 	host := startControlPlane(t, snapshot(t, fail), grpc.Creds(credentials.NewTLS(tlsconfig.MTLSServerConfig(own, own, tlsconfig.AuthorizeAny()))))
@@ -71,7 +71,7 @@ func TestAutoIdentity(t *testing.T) {
 // A gateway that the control plane rejects serves until its snapshot expires, and then
 // exits with an error.
 func TestRefusedByItsControlPlane(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, fail))
 	host.validity = 10 * time.Second
 	g := startGateway(t, host, plainLoopback)

@@ -34,13 +34,6 @@ const (
 	direct = controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT
 )
 
-func longTest(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
-}
-
 // gateway is a running proxy-gateway.
 type gateway struct {
 	*systest.Process

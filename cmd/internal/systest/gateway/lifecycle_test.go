@@ -13,14 +13,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
 
 // A gateway becomes ready with its first snapshot, forwards and reports requests, and
 // on SIGTERM lets an open tunnel finish before it exits.
 func TestProcess(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, fail))
 	g := startGateway(t, host, plaintext+`gateway:
   clients: [{name: alice, passwordFile: `+host.system.Write("alice", "pass\n")+`}]
@@ -86,7 +85,7 @@ func (g *gateway) expectDrained() {
 // Until its first snapshot, a gateway refuses connections, so that clients fail over to
 // another one. The first request that it accepts succeeds.
 func TestNobodyIsLetInTooEarly(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, fail))
 	host.hold = make(chan struct{})
 	listen := host.system.Address()
@@ -106,7 +105,7 @@ func TestNobodyIsLetInTooEarly(t *testing.T) {
 }
 
 func TestListenerWaitsForProxies(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	const assignWait = 5 * time.Second // after which the gateway listens without a proxy
 	for name, want := range map[string]int{"assigned": http.StatusOK, "never assigned": http.StatusServiceUnavailable} {
 		t.Run(name, func(t *testing.T) {
@@ -135,7 +134,7 @@ func TestListenerWaitsForProxies(t *testing.T) {
 }
 
 func TestDoesNotStart(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	taken := systest.Serve(t, http.NotFound)
 	for _, c := range []struct {
 		config string
@@ -150,7 +149,7 @@ func TestDoesNotStart(t *testing.T) {
 		host := startControlPlane(t, nil)
 		host.server.Stop()
 		g := launchGateway(t, host, plaintext+c.config, c.args...)
-		if code := g.Wait(); code != startup.ExitConfig && code != startup.ExitFailed {
+		if code := g.Wait(); code != systest.ExitConfig && code != systest.ExitFailed {
 			t.Errorf("exit code %d, want that of a configuration error or a failure", code)
 		}
 		if text := g.Output(); !strings.Contains(text, c.want) || strings.Contains(text, "panic") {
@@ -160,7 +159,7 @@ func TestDoesNotStart(t *testing.T) {
 }
 
 func TestIdleGatewayReleasesProxiesBeforeExit(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, fail))
 	host.locked(func() { host.releaseAfter = 4 })
 	g := startGateway(t, host, plainLoopback)

@@ -83,7 +83,7 @@ func (l *load) use(conn net.Conn, interval time.Duration) error {
 // each lease is counted once. On SIGTERM, the gateway stops accepting connections,
 // finishes the requests in flight, and closes connections gradually.
 func TestSwapsAndDrainUnderLoad(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	content := snapshot(t, fail)
 	content.Proxies = append(content.Proxies, assigned(startProxy(t, "other")))
 	for _, p := range content.GetProxies() {

@@ -31,7 +31,7 @@ type timedResponse struct {
 // falling back to direct connections, and is not ready. An open tunnel continues until
 // its proxy may have been reassigned. The gateway never connects elsewhere or writes a file.
 func TestControlPlaneAway(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	const usable = 4 * time.Second
 	content, shortServer := snapshot(t, direct), startProxy(t, "short")
 	long, short := content.GetProxies()[0], assigned(shortServer)
@@ -114,7 +114,7 @@ func address(p *controlplanev1.Proxy) string {
 // A snapshot that arrives while the gateway is frozen expires no later than if it had
 // been read immediately, because its proxies may then be reassigned.
 func TestStandsStill(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	host := startControlPlane(t, snapshot(t, direct))
 	host.validity, host.maxStale = 4*time.Second, 4*time.Second
 	g := startGateway(t, host, plainLoopback)
@@ -145,7 +145,7 @@ func TestStandsStill(t *testing.T) {
 }
 
 func TestOutageGraceKeepsOnlySharedProxies(t *testing.T) {
-	longTest(t)
+	systest.Long(t)
 	content, exclusive := snapshot(t, direct), assigned(startProxy(t, "exclusive"))
 	exclusive.Upstream, exclusive.UsableUntil = "exclusive", nil
 	content.Proxies = append(content.Proxies, exclusive)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -133,10 +134,7 @@ func (p *mockPool) changes(m *mock) string {
 }
 
 func TestBadProxyLeavesRotationAndReturns(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
+	systest.Long(t)
 	for name, fault := range map[string]int64{"drops": drops, "hangs": hangs, "502": 502, "429": 429, "407": 407} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -298,10 +296,7 @@ func TestNoHealthyProxy(t *testing.T) {
 }
 
 func TestHungProxyIsEjectedWhenClientsTimeOutFirst(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
+	systest.Long(t)
 	for name, text := range map[string]string{"GET": getShop, "CONNECT": connectShop} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -351,10 +351,7 @@ func TestManyAtOnce(t *testing.T) {
 // An upstream's time to answer begins when it has the whole request, however long that took
 // to come.
 func TestLongUpload(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
+	systest.Long(t)
 	const headers = 3 * time.Second
 	s := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(conn net.Conn) {
 		q, err := http.ReadRequest(bufio.NewReader(conn))

@@ -50,10 +50,7 @@ func startProgram(t *testing.T, name, arguments, config string) uint16 {
 }
 
 func TestRealProxies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
+	systest.Long(t)
 	for _, c := range []struct {
 		name, arguments, config string
 		protocol                controlplanev1.Proxy_Protocol

@@ -129,10 +129,7 @@ func TestHalfClose(t *testing.T) {
 // A tunnel in which nothing comes ends, and one of which one direction has ended sooner;
 // one in which something comes in either direction does not.
 func TestIdleTunnels(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	t.Parallel()
+	systest.Long(t)
 	at := listen(t, func(c net.Conn) {
 		_, _ = io.Copy(io.Discard, c)
 		<-t.Context().Done()
