@@ -52,8 +52,13 @@ func launchGateway(t *testing.T, host *controlPlane, config string, args ...stri
 			t.Errorf("the gateway left the files %v: %v", files, err)
 		}
 	})
-	g.Process = s.Start("gateway", []string{"TMPDIR=" + home, "HOME=" + home}, "sh", append([]string{
-		"-c", `cd && exec "$0" "$@"`, s.Program("proxy-gateway"), "-control-plane", host.address, "-config", s.Write("gateway.yaml", config),
+	// Timestamp updates would count as the gateway's disk writes. So its output goes through
+	// an anonymous pipe, and the files that it reads have a future access time.
+	program, file := s.Program("proxy-gateway"), s.Write("gateway.yaml", config)
+	later := time.Now().Add(time.Hour)
+	systest.Must(t, errors.Join(os.Chtimes(program, later, time.Time{}), os.Chtimes(file, later, time.Time{})))
+	g.Process = s.Start("gateway", []string{"TMPDIR=" + home, "HOME=" + home}, "bash", append([]string{
+		"-c", `cd && exec "$0" "$@" &> >(cat)`, program, "-control-plane", host.address, "-config", file,
 		"-cluster-id", "prod", "-worker-id", "w1", "-instance-id", "i1", "-listen", "127.0.0.1:0", "-admin-listen", g.admin,
 	}, args...)...)
 	return g

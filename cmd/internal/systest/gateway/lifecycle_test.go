@@ -152,8 +152,9 @@ func TestDoesNotStart(t *testing.T) {
 		if code := g.Wait(); code != systest.ExitConfig && code != systest.ExitFailed {
 			t.Errorf("exit code %d, want that of a configuration error or a failure", code)
 		}
-		if text := g.Output(); !strings.Contains(text, c.want) || strings.Contains(text, "panic") {
-			t.Errorf("got %q, want %q", text, c.want)
+		systest.Until(t, c.want, func() bool { return strings.Contains(g.Output(), c.want) })
+		if text := g.Output(); strings.Contains(text, "panic") {
+			t.Error(text)
 		}
 	}
 }

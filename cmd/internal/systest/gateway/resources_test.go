@@ -29,8 +29,8 @@ func (g *gateway) checkResources(known []string) {
 	systest.Must(t, err)
 	for _, fd := range fds {
 		to, err := os.Readlink(filepath.Join(dir, "fd", fd.Name()))
-		if err != nil || !strings.HasPrefix(to, "/") || to == os.DevNull || fd.Name() == "1" || fd.Name() == "2" {
-			continue // already closed, not a file, or the output
+		if err != nil || !strings.HasPrefix(to, "/") || to == os.DevNull {
+			continue // already closed, or not a file
 		}
 		info, err := os.ReadFile(filepath.Join(dir, "fdinfo", fd.Name()))
 		if err != nil {
