@@ -3,9 +3,7 @@
 package compat
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"testing"
 
@@ -14,23 +12,17 @@ import (
 
 // TestArchiveAfterUpgrade has the released CLI verify one chain that spans a released
 // host's segment, a compressed segment with summaries and evidence, and the store.
-func TestArchiveAfterUpgrade(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "embedded")
+func TestArchiveAfterUpgrade(t *testing.T) { eachRelease(t, testArchiveAfterUpgrade) }
+
+func testArchiveAfterUpgrade(t *testing.T, released version) {
+	d := newDeployment(t, released, "embedded").withPlugins()
 	d.startHost(released)
 	d.configureService()
-	for i := range 100 {
-		d.dona(fmt.Sprint("attest fetch checkout --out filler-", i)) // adds an entry
+	if released.name == "0.1.0" {
+		d.archiveByOverflow(released)
+	} else {
+		d.dona("attest prune --older-than 0s")
 	}
-	d.stopHost()
-	d.host, _ = d.start(released.program("dona-host"), "--config", d.path("host/dona.yaml"), "--audit-max-entries", "100")
-	eventually(t, func() error {
-		if names, _ := filepath.Glob(d.path("host/data/segments/checkout/1-*.ndjson")); len(names) == 0 {
-			return errors.New("the released host has archived nothing")
-		}
-		_, err := d.run(released.program("dona"), "policy", "set", "checkout", "--probe", "none")
-		return err
-	})
 	d.stopHost()
 
 	d.startHost(current)
@@ -41,16 +33,9 @@ func TestArchiveAfterUpgrade(t *testing.T) {
 		t.Helper()
 		d.cli = cli
 		d.dona(fetch, "checkout", "--out", dir)
-		out := d.dona("attest verify --key host/data/attestation.pem --memory heads.json", dir)
-		var verified struct {
-			FirstSeq  int `json:"first_seq"`
-			Decisions []any
-			Evidence  int
-			Missing   int `json:"missing_evidence"`
-		}
-		must(t, json.Unmarshal(out, &verified))
+		verified := d.verifyAttestation(dir)
 		if verified.FirstSeq != 1 || len(verified.Decisions) == 0 || cli == current && (verified.Evidence == 0 || verified.Missing != 0) {
-			t.Errorf("%s: %s", dir, out)
+			t.Errorf("%s: %+v", dir, verified)
 		}
 	}
 	verify(current, "attest fetch --evidence", "stored")
@@ -58,4 +43,22 @@ func TestArchiveAfterUpgrade(t *testing.T) {
 	d.dona("attest verify-segments host/data/segments")
 	verify(current, "attest fetch --evidence", "archived")
 	verify(released, "attest fetch --max-entries 40", "released")
+}
+
+// archiveByOverflow makes a host without dona attest prune write a segment.
+func (d *deployment) archiveByOverflow(released version) {
+	client := donav1.NewControlPlaneClient(d.connect("host/admin/operator", d.address))
+	for range 100 { // each call adds an entry
+		_, err := client.GetAttestation(d.t.Context(), &donav1.AttestationRequest{Service: "checkout", Nonce: "filler", MaxEntries: 1})
+		must(d.t, err)
+	}
+	d.stopHost()
+	d.host, _ = d.start(released.program("dona-host"), "--config", d.path("host/dona.yaml"), "--audit-max-entries", "100")
+	poll(d.t, func() error {
+		if names, _ := filepath.Glob(d.path("host/data/segments/checkout/1-*.ndjson")); len(names) == 0 {
+			return errors.New("the released host has archived nothing")
+		}
+		_, err := d.run(released.program("dona"), "policy", "set", "checkout", "--probe", "none")
+		return err
+	})
 }

@@ -12,15 +12,16 @@ const startRollout = "rollout start checkout --canary v2 --stable v1 "
 
 // TestMixedVersions runs the SDK, CLI, verifier and gateway of one version
 // against the host of the other.
-func TestMixedVersions(t *testing.T) {
-	t.Parallel()
+func TestMixedVersions(t *testing.T) { eachRelease(t, testMixedVersions) }
+
+func testMixedVersions(t *testing.T, released version) {
 	for name, v := range map[string]struct{ clients, host version }{
 		"released clients": {released, current},
 		"released host":    {current, released},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDeployment(t, "embedded")
+			d := newDeployment(t, released, "embedded").withPlugins()
 			d.cli = v.clients
 			d.startHost(v.host)
 			d.configureService()
@@ -51,20 +52,28 @@ func TestMixedVersions(t *testing.T) {
 }
 
 // TestReleasedSDKFollowsNewRolloutControls sends the released SDK snapshots with
-// fields that it does not know: fractional weights and a cohort salt.
+// fields that 0.1.0 does not know: fractional weights and a cohort salt.
 func TestReleasedSDKFollowsNewRolloutControls(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "embedded")
+	eachRelease(t, testReleasedSDKFollowsNewRolloutControls)
+}
+
+func testReleasedSDKFollowsNewRolloutControls(t *testing.T, released version) {
+	d := newDeployment(t, released, "embedded").withPlugins()
 	d.cli = current
 	d.startHost(current)
 	d.configureService()
 	old := d.startApp(released, "cache", stable, canary, excluded)
 
 	d.dona(startRollout + "--steps 0.5,50,100 --step 1h --reshuffle")
-	d.startApp(current, "current-cache").awaitSplit(0.5)
-	// The released SDK rounds down, both in an update and in a first, full snapshot.
-	old.awaitSplit(0)
-	d.startApp(released, "empty-cache").awaitSplit(0)
+	want := d.startApp(current, "current-cache").awaitSplit(0.5)
+	// One app receives the weights in an update, the other in a first, full snapshot.
+	for _, a := range []*app{old, d.startApp(released, "empty-cache")} {
+		if released.name == "0.1.0" { // rounds down
+			a.awaitSplit(0)
+		} else if !sameRouting(a.awaitSplit(0.5), want) {
+			t.Error("the released and the current SDK select different cohorts")
+		}
+	}
 
 	d.dona("rollout promote checkout")
 	old.awaitSplit(50)

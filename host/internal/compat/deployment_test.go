@@ -1,11 +1,12 @@
 //go:build compat
 
-// Package compat tests the current programs against those of the last release.
-// Run it with make compat, which builds both. Every connection to a host uses mTLS.
+// Package compat tests the current programs against those of every release. Run it
+// with make compat, which builds them all. Every connection to a host uses mTLS.
 package compat
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,49 +15,42 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
-// version is the directory that contains one version's programs.
-type version string
-
-var (
-	released = version(os.Getenv("COMPAT_RELEASED"))
-	current  = version(os.Getenv("COMPAT_CURRENT"))
-)
-
-func (v version) program(name string) string { return filepath.Join(string(v), name) }
-
-// patience limits every wait. It exceeds the SDK's longest reconnect backoff.
-const patience = 90 * time.Second
+// patience limits a request, a shutdown or a script. Only a hang exhausts it.
+const patience = testwait.Patience
 
 // deployment is a host and its clients in a temporary directory.
 type deployment struct {
-	t       *testing.T
-	dir     string
-	address string // the host's gRPC address
-	env     []string
-	spawner *spawn.Spawner
-	host    *spawn.Child
-	cli     version // used by the dona method
+	t           *testing.T
+	dir         string
+	address     string // the host's gRPC address
+	httpAddress string
+	env         []string
+	spawner     *spawn.Spawner
+	host        *spawn.Child
+	cli         version // used by the dona method
 }
 
-// newDeployment initializes a host directory and locks two plugins, all with the
-// released programs. It does not start the host.
-func newDeployment(t *testing.T, store string) *deployment {
+// newDeployment initializes a host directory with the programs of v. It does not
+// start the host.
+func newDeployment(t *testing.T, v version, store string) *deployment {
 	t.Helper()
-	if released == "" || current == "" {
-		t.Fatal("COMPAT_RELEASED and COMPAT_CURRENT are not set; run make compat")
-	}
-	d := &deployment{t: t, dir: t.TempDir(), address: freeAddress(t), cli: released}
+	d := &deployment{t: t, dir: t.TempDir(), address: freeAddress(t), httpAddress: freeAddress(t), cli: v}
 	bootstrap := freeAddress(t)
 	d.env = append(spawn.Environ(os.Environ(), d.dir),
-		"DONA_HOST="+d.address, "DONA_GRPC_LISTEN="+d.address, "DONA_HTTP_LISTEN="+freeAddress(t),
+		"DONA_HOST="+d.address, "DONA_GRPC_LISTEN="+d.address, "DONA_HTTP_LISTEN="+d.httpAddress,
 		"DONA_BOOTSTRAP="+bootstrap, "DONA_BOOTSTRAP_LISTEN="+bootstrap,
 		"DONA_IDENTITY="+d.path("host/admin/operator"), "DONA_PLUGIN_DIR="+d.path("plugins"), "DONA_STORE="+store)
 	d.spawner = spawn.New(d.env)
@@ -64,14 +58,18 @@ func newDeployment(t *testing.T, store string) *deployment {
 		d.spawner.StopAll(10 * time.Second)
 		d.spawner.Close()
 	})
-	_, err := d.run(released.program("dona-host"), "init", "host")
+	_, err := d.run(v.program("dona-host"), "init", "host")
 	must(t, err)
-	config, err := os.ReadFile(d.path("host/dona.yaml"))
-	must(t, err)
-	d.write("host/dona.yaml", string(config)+"plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n")
+	d.configureHost("plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}")
 	must(t, os.Mkdir(d.path("plugins"), 0o700))
-	d.dona("plugin install", released.program("local-first"))
-	d.dona("plugin install", released.program("latency-quantile"))
+	return d
+}
+
+// withPlugins installs and locks the two plugins of the release that initialized d.
+func (d *deployment) withPlugins() *deployment {
+	d.t.Helper()
+	d.dona("plugin install", d.cli.program("local-first"))
+	d.dona("plugin install", d.cli.program("latency-quantile"))
 	d.dona("plugin lock")
 	return d
 }
@@ -82,6 +80,14 @@ func (d *deployment) write(name, content string) string {
 	d.t.Helper()
 	must(d.t, os.WriteFile(d.path(name), []byte(content), 0o600))
 	return d.path(name)
+}
+
+// configureHost appends a line to the host's configuration file.
+func (d *deployment) configureHost(line string) {
+	d.t.Helper()
+	config, err := os.ReadFile(d.path("host/dona.yaml"))
+	must(d.t, err)
+	d.write("host/dona.yaml", string(config)+line+"\n")
 }
 
 // start starts a program and returns it with the path of its log, which is
@@ -104,7 +110,7 @@ func (d *deployment) start(program string, args ...string) (*spawn.Child, string
 func (d *deployment) startHost(v version) {
 	d.t.Helper()
 	d.host, _ = d.start(v.program("dona-host"), "--config", d.path("host/dona.yaml"), "--pool-secrets-dir", d.dir)
-	eventually(d.t, func() error {
+	poll(d.t, func() error {
 		if exited, how := d.host.Ended(); exited {
 			d.t.Fatalf("the host exited: %s", how)
 		}
@@ -131,6 +137,28 @@ func (d *deployment) run(program string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
+// poll is testwait.Eventually for a check that runs a program or routes many units. It
+// pauses after each failure, which leaves the CPU to the other tests.
+func poll(t *testing.T, check func() error) {
+	t.Helper()
+	testwait.Eventually(t, func() error {
+		err := check()
+		if err != nil {
+			time.Sleep(250 * time.Millisecond)
+		}
+		return err
+	})
+}
+
+// retry runs a CLI command until the host is ready to accept it.
+func (d *deployment) retry(command string, args ...string) {
+	d.t.Helper()
+	poll(d.t, func() error {
+		_, err := d.run(d.cli.program("dona"), append(strings.Fields(command), args...)...)
+		return err
+	})
+}
+
 // dona runs a CLI command that must succeed and returns its JSON output. The
 // command is split at spaces; args are appended unchanged.
 func (d *deployment) dona(command string, args ...string) []byte {
@@ -154,11 +182,42 @@ func (d *deployment) enroll(subject, out string) {
 	d.dona("svid issue", "--token", token.GetToken(), "--out", out)
 }
 
+// connect opens a gRPC connection with the SVID in identityDir.
+func (d *deployment) connect(identityDir, address string) *grpc.ClientConn {
+	d.t.Helper()
+	source, err := svidfile.Open(d.path(identityDir), svidfile.Options{})
+	must(d.t, err)
+	must(d.t, source.Close())
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(source))))
+	must(d.t, err)
+	d.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+func (d *deployment) expectRevoked(identityDir, address string) {
+	d.t.Helper()
+	for _, command := range [][]string{{"services"}, {"svid", "renew"}} {
+		_, err := d.run(current.program("dona"), append(command, "--identity", identityDir, "--host", address)...)
+		if err == nil || !strings.Contains(err.Error(), "revoked") {
+			d.t.Errorf("%v with a revoked identity at %s: %v", command, address, err)
+		}
+	}
+}
+
+// verification is the output of dona attest verify.
+type verification struct {
+	FirstSeq  int `json:"first_seq"`
+	Decisions []any
+	Evidence  int
+	Missing   int `json:"missing_evidence"`
+}
+
 // verifyAttestation fails unless the report is valid and continues the chain
 // heads that earlier verifications recorded.
-func (d *deployment) verifyAttestation(report string) {
+func (d *deployment) verifyAttestation(report string) (got verification) {
 	d.t.Helper()
-	d.dona("attest verify --key host/data/attestation.pem --memory heads.json", report)
+	must(d.t, json.Unmarshal(d.dona("attest verify --key host/data/attestation.pem --memory heads.json", report), &got))
+	return got
 }
 
 // attest fetches and verifies every audit chain and returns the report directories.
@@ -184,17 +243,5 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// eventually retries check until it succeeds, or fails with its last error.
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatalf("after %s: %v", patience, err)
-		}
-		time.Sleep(200 * time.Millisecond)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -46,9 +47,9 @@ func (d *deployment) configurePool() {
 		return fmt.Sprintf("%s:%d", p.GetHost(), p.GetPort())
 	}
 	d.write("vendor", "user:secret\n")
-	d.dona("pool config publish", d.write("pool.yaml", fmt.Sprintf(poolConfig, proxy(), proxy())))
+	d.retry("pool config publish", d.write("pool.yaml", fmt.Sprintf(poolConfig, proxy(), proxy())))
 	d.enroll("--path prod/worker/gw-1", "gateway")
-	eventually(d.t, func() error {
+	poll(d.t, func() error {
 		if list := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies --state available"); len(list.GetProxies()) != 2 {
 			return fmt.Errorf("want 2 available proxies, got %s", d.dona("pool proxies"))
 		}
@@ -72,7 +73,7 @@ func (d *deployment) checkGateway(client *http.Client) {
 	d.t.Helper()
 	await := func(forwarded bool) {
 		d.t.Helper()
-		eventually(d.t, func() error {
+		testwait.Eventually(d.t, func() error {
 			body, err := get(client, "http://shop.test/")
 			if err == nil && (string(body) == "shop") != forwarded {
 				return fmt.Errorf("the gateway returned %q, want forwarded = %t", body, forwarded)

@@ -15,8 +15,11 @@ import (
 
 // Each of these flags would send traffic to the canary if a client ignored its new fields.
 func TestReleasedProgramsNeverBroadenExtendedFlags(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "redis://"+redistest.Start(t, redistest.Safe...).Addr)
+	eachRelease(t, testReleasedProgramsNeverBroadenExtendedFlags)
+}
+
+func testReleasedProgramsNeverBroadenExtendedFlags(t *testing.T, released version) {
+	d := newDeployment(t, released, "redis://"+redistest.Start(t, redistest.Safe...).Addr)
 	d.cli = current
 	d.startHost(current)
 	d.enroll("--service checkout", "checkout")
@@ -27,10 +30,18 @@ func TestReleasedProgramsNeverBroadenExtendedFlags(t *testing.T) {
 	d.dona("flag set checkout gated --percent 50 --variant v2 --require segment(pro) --match", "country in CH -> v2")
 	d.dona("flag set checkout label --type string --default v1 --value v2 --percent 100")
 	d.dona("flag set checkout split --percent 100 --variant v2 --match", "country exists and 100% -> v1", "--match", "not country in CH -> split v1=3,v2=1")
+	supported, releasedSplit := true, 25.0
+	if released.name == "0.1.0" { // skips extended flags
+		supported, releasedSplit = false, 0
+	}
 	check := func() {
 		t.Helper()
-		if old, now := releasedSDK.awaitSplit(0), currentSDK.awaitSplit(25); old.Swiss != stable || now.Swiss != stable {
+		old, now := releasedSDK.awaitSplit(releasedSplit), currentSDK.awaitSplit(25)
+		if old.Swiss != stable || now.Swiss != stable {
 			t.Errorf("a Swiss request goes to %s with the released SDK and to %s with the current one", old.Swiss, now.Swiss)
+		}
+		if supported && !sameRouting(old, now) {
+			t.Error("the released and the current SDK route units differently")
 		}
 	}
 	check()
@@ -55,18 +66,23 @@ func TestReleasedProgramsNeverBroadenExtendedFlags(t *testing.T) {
 	d.cli = current
 	unchanged()
 
-	// A released host on the same store serves the flags whole and cannot rewrite them.
+	// A released host on the same store serves the flags whole. It edits them only if it
+	// supports them.
 	d.stopHost()
 	d.startHost(released)
 	for _, cli := range []version{released, current} {
-		if _, err := d.run(cli.program("dona"), "--timeout=1m", "flag", "set", "checkout", "gated", "--percent=99"); err == nil || !strings.Contains(err.Error(), "hash_version") {
+		_, err := d.run(cli.program("dona"), "--timeout=1m", "flag", "set", "checkout", "gated", "--percent=99")
+		if supported {
+			must(t, err)
+			want[1].RolloutPercent = 99
+		} else if err == nil || !strings.Contains(err.Error(), "hash_version") {
 			t.Errorf("%s, editing through the released host: %v", cli, err)
 		}
 	}
 	currentSDK = d.startApp(current, "empty-cache")
 	unchanged()
 
-	// Without extended rules, the flag applies to the released SDK again.
+	// Without extended rules, the flag applies to every released SDK.
 	d.stopHost()
 	d.startHost(current)
 	d.cli = released

@@ -23,7 +23,8 @@ var (
 	insecureTLS    = regexp.MustCompile(`curl.* (-\w*k|--insecure)|insecure_skip_verify`)
 )
 
-// guide runs sections of docs/operations.md in one shell, changing only the ports.
+// guide runs sections of docs/operations.md and docs/upgrading.md in one shell,
+// changing only the ports.
 type guide struct {
 	*deployment
 	page   string
@@ -43,6 +44,9 @@ func newGuide(t *testing.T, v version) *guide {
 	}
 	page, err := os.ReadFile("../../../docs/operations.md")
 	must(t, err)
+	upgrading, err := os.ReadFile("../../../docs/upgrading.md")
+	must(t, err)
+	page = append(page, upgrading...)
 	if command := insecureTLS.Find(page); command != nil {
 		t.Fatalf("the guide turns off TLS verification: %s", command)
 	}
@@ -76,7 +80,7 @@ func newGuide(t *testing.T, v version) *guide {
 func (g *guide) install(v version) {
 	g.cli = v
 	must(g.t, os.RemoveAll(g.path("bin")))
-	must(g.t, os.Symlink(string(v), g.path("bin")))
+	must(g.t, os.Symlink(v.dir, g.path("bin")))
 	g.sh("export PATH=$PWD/bin:$PATH")
 }
 

@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
+
+// defaultAddresses spells out the defaults that the guide relies on, so that they get free ports.
+const defaultAddresses = "export DONA_HOST=127.0.0.1:7600 DONA_GRPC_LISTEN=127.0.0.1:7600 DONA_BOOTSTRAP_LISTEN=127.0.0.1:7601 DONA_HTTP_LISTEN=127.0.0.1:7602"
 
 // releasedPair is the guide's cluster as the released programs set it up.
 const releasedPair = `
@@ -44,8 +44,9 @@ until dona --host 127.0.0.1:7610 services; do sleep 0.3; done
 
 // TestOperationsGuide takes two released mTLS hosts on Redis through the guide's
 // procedures under traffic. The upgrade comes first, because the rest needs it.
-func TestOperationsGuide(t *testing.T) {
-	t.Parallel()
+func TestOperationsGuide(t *testing.T) { eachRelease(t, testOperationsGuide) }
+
+func testOperationsGuide(t *testing.T, released version) {
 	g := newGuide(t, released)
 	g.sh(releasedPair)
 	for _, service := range []string{"web", "edge", "checkout"} {
@@ -56,13 +57,22 @@ func TestOperationsGuide(t *testing.T) {
 	proxy := freeAddress(t)
 	g.start(current.program("dona"), "proxy", "--identity", g.path("edge"), "--listen", proxy, "--service", "web")
 	awaitVariant(t, proxy, "v1")
-	releasedSDK := g.startApp(released, "cache", stable)
-	releasedSDK.awaitSplit(0)
+	all := releases(t)
+	apps := []*app{g.startApp(released, "cache", stable)}
+	apps[0].awaitSplit(0)
 	defer sendTraffic(t, proxy)()
 
 	g.install(current)
-	g.follow("Upgrades")
-	releasedSDK.awaitSplit(0)
+	g.follow("Hosts on Redis")
+	apps[0].awaitSplit(0)
+
+	// From here on only the SDK is a released program, so one run covers every release.
+	if released != all[0] {
+		return
+	}
+	for _, v := range all[1:] {
+		apps = append(apps, g.startApp(v, "cache-"+v.name))
+	}
 
 	g.sh("kill $b; wait $b; rm -r b")
 	g.follow("Join a second host", g.local("127.0.0.1:7610"))
@@ -77,7 +87,7 @@ func TestOperationsGuide(t *testing.T) {
 
 	streams := []<-chan error{g.watchAs("alice", "127.0.0.1:7600"), g.watchAs("alice", "127.0.0.1:7610")}
 	g.follow("Revoke an identity", "laptop stolen")
-	deadline := time.After(5 * time.Second) // the documented limit
+	deadline := time.After(patience)
 	for i, ended := range streams {
 		select {
 		case err := <-ended:
@@ -88,12 +98,12 @@ func TestOperationsGuide(t *testing.T) {
 			t.Fatalf("the revoked stream on host %d is still open", i)
 		}
 	}
-	g.expectRevoked("alice", "127.0.0.1:7600")
-	g.expectRevoked("alice", "127.0.0.1:7610")
+	g.expectRevoked("alice", g.local("127.0.0.1:7600"))
+	g.expectRevoked("alice", g.local("127.0.0.1:7610"))
 	g.sh(`test "$(curl -s -o /dev/null -w '%{http_code}' --cacert bundle.pem --cert alice/cert.pem --key alice/key.pem https://127.0.0.1:7612/metrics)" = 401`)
 
 	g.follow("Back up Redis")
-	eventually(t, func() error {
+	testwait.Eventually(t, func() error {
 		body, err := get(http.DefaultClient, g.local("http://127.0.0.1:9090/api/v1/query?query=count(dona_build_info)"))
 		if err == nil && !strings.Contains(string(body), `,"2"]`) {
 			err = fmt.Errorf("both hosts should have been scraped: %s", body)
@@ -108,20 +118,22 @@ func TestOperationsGuide(t *testing.T) {
 	if got := g.sh("dona status web"); !strings.Contains(got, "PROMOTED") || strings.Contains(got, "after-backup") {
 		t.Errorf("the restored state is not that of the backup:\n%s", got)
 	}
-	g.expectRevoked("alice", "127.0.0.1:7600")
+	g.expectRevoked("alice", g.local("127.0.0.1:7600"))
 
 	// Clients that ran throughout follow the restored host.
 	g.env = append(g.env, "DONA_IDENTITY="+g.path("c/admin/operator"))
 	g.dona("flag set web back --percent 100 --variant v1")
 	awaitVariant(t, proxy, "v1")
-	releasedSDK.awaitSplit(0)
+	for _, a := range apps {
+		a.awaitSplit(0)
+	}
 }
 
 // TestOperationsGuideNewInstallation covers the sections that an upgraded cluster skips.
 func TestOperationsGuideNewInstallation(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, current)
-	g.sh("export DONA_HOST=127.0.0.1:7600 DONA_GRPC_LISTEN=127.0.0.1:7600 DONA_BOOTSTRAP_LISTEN=127.0.0.1:7601 DONA_HTTP_LISTEN=127.0.0.1:7602")
+	g.sh(defaultAddresses)
 	g.follow("Production setup")
 	g.sh("curl -fsS --retry 60 --retry-delay 1 --noproxy '*' --cacert prod/admin/operator/bundle.pem --resolve dona.example.org:7602:127.0.0.1 https://dona.example.org:7602/readyz")
 	g.sh("dona flag set web kept --percent 5 --variant v2")
@@ -145,6 +157,26 @@ func TestOperationsGuideNewInstallation(t *testing.T) {
 	g.sh("dona-host operator b --name bob; dona --identity b/admin/bob --host 127.0.0.1:7600 services")
 }
 
+// TestOperationsGuideSingleHost upgrades a released host with the embedded store, and
+// then moves its data to Redis.
+func TestOperationsGuideSingleHost(t *testing.T) { eachRelease(t, testOperationsGuideSingleHost) }
+
+func testOperationsGuideSingleHost(t *testing.T, released version) {
+	g := newGuide(t, released)
+	g.sh(defaultAddresses)
+	g.sh(`dona-host init prod --trust-domain prod.example.org
+dona-host --config prod/dona.yaml & prod=$!
+export DONA_IDENTITY=$PWD/prod/admin/operator
+until dona flag set web kept --percent 5 --variant v2; do sleep 0.3; done`)
+	g.install(current)
+	g.follow("A host with the embedded store")
+	const attest = "dona attest fetch web --out %s; dona attest verify %[1]s --key prod/data/attestation.pem --memory heads.json"
+	g.sh(fmt.Sprintf(attest, "before"))
+	g.follow("Move to Redis")
+	g.sh("dona store info | grep '^store  *redis'; dona status web | grep kept")
+	g.sh(fmt.Sprintf(attest, "after"))
+}
+
 // serve registers a web server that responds with its variant.
 func (g *guide) serve(variant, identityDir string) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, variant) }))
@@ -154,7 +186,7 @@ func (g *guide) serve(variant, identityDir string) {
 
 func awaitVariant(t *testing.T, proxy, want string) {
 	t.Helper()
-	eventually(t, func() error {
+	testwait.Eventually(t, func() error {
 		for range 10 {
 			if body, err := get(http.DefaultClient, "http://"+proxy); err != nil {
 				return err
@@ -187,13 +219,7 @@ func sendTraffic(t *testing.T, proxy string) (stop func()) {
 // watchAs opens a stream and returns a channel for the error that ends it.
 func (g *guide) watchAs(identityDir, address string) <-chan error {
 	t := g.t
-	source, err := svidfile.Open(g.path(identityDir), svidfile.Options{})
-	must(t, err)
-	must(t, source.Close())
-	conn, err := grpc.NewClient(g.local(address), grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(source))))
-	must(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	stream, err := donav1.NewControlPlaneClient(conn).WatchConfig(t.Context(), &donav1.WatchConfigRequest{Service: "web"})
+	stream, err := donav1.NewControlPlaneClient(g.connect(identityDir, g.local(address))).WatchConfig(t.Context(), &donav1.WatchConfigRequest{Service: "web"})
 	must(t, err)
 	_, err = stream.Recv()
 	must(t, err)
@@ -205,14 +231,4 @@ func (g *guide) watchAs(identityDir, address string) <-chan error {
 		ended <- err
 	}()
 	return ended
-}
-
-func (g *guide) expectRevoked(identityDir, address string) {
-	g.t.Helper()
-	for _, command := range [][]string{{"services"}, {"svid", "renew"}} {
-		_, err := g.run(current.program("dona"), append(command, "--identity", identityDir, "--host", g.local(address))...)
-		if err == nil || !strings.Contains(err.Error(), "revoked") {
-			g.t.Errorf("%v with a revoked identity at %s: %v", command, address, err)
-		}
-	}
 }

@@ -11,12 +11,13 @@ import (
 // TestReleasedGatewayOutlivesItsCertificate checks that a gateway still applies changes
 // after the certificate of its first connection has expired.
 func TestReleasedGatewayOutlivesItsCertificate(t *testing.T) {
-	t.Parallel()
+	eachRelease(t, testReleasedGatewayOutlivesItsCertificate)
+}
+
+func testReleasedGatewayOutlivesItsCertificate(t *testing.T, released version) {
 	const ttl = 8 * time.Second
-	d := newDeployment(t, "embedded")
-	config, err := os.ReadFile(d.path("host/dona.yaml"))
-	must(t, err)
-	d.write("host/dona.yaml", string(config)+"identity: {minTTL: 1s, ttl: "+ttl.String()+"}\n")
+	d := newDeployment(t, released, "embedded")
+	d.configureHost("identity: {minTTL: 1s, ttl: " + ttl.String() + "}")
 	d.startHost(current)
 	d.configurePool()
 	sockets, err := os.MkdirTemp("", "agent") // t.TempDir is too long for a socket

@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/spawn"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -24,7 +25,7 @@ const stable, canary, excluded = "v1-eu", "v2-eu", "v1-us"
 func (d *deployment) configureService() {
 	d.t.Helper()
 	d.enroll("--service checkout", "checkout")
-	d.dona(`policy set checkout --region eu --rule-id gdpr --strategy local-first --strategy-config {"region":"eu"}`)
+	d.retry(`policy set checkout --region eu --rule-id gdpr --strategy local-first --strategy-config {"region":"eu"}`)
 	d.dona("flag set checkout new-ui --match", "country in CH -> v2")
 	samples := d.write("latency.csv", fmt.Sprintf("%d,v2,0.25\n", time.Now().Add(time.Hour).Unix()))
 	d.write("analysis.json", fmt.Sprintf(`[{"name": "p99", "provider": "latency-quantile", "max_value": 1,
@@ -62,7 +63,7 @@ func (d *deployment) startApp(v version, cache string, endpoints ...string) *app
 	a.Child, a.log = d.start(v.program("app"), append([]string{
 		"-host", d.address, "-listen", a.address, "-identity", d.path("checkout"), "-cache", d.path(cache),
 	}, endpoints...)...)
-	eventually(d.t, func() error {
+	testwait.Eventually(d.t, func() error {
 		_, err := get(http.DefaultClient, "http://"+a.address)
 		return err
 	})
@@ -89,7 +90,7 @@ func (a *app) route() (got decisions) {
 // given percentage of units to the canary, and all others to stable.
 func (a *app) awaitSplit(percent float64) (got decisions) {
 	a.d.t.Helper()
-	eventually(a.d.t, func() error {
+	poll(a.d.t, func() error {
 		got = a.route()
 		if newest := a.d.status().GetConfig().GetVersion(); got.Stale || got.Version != newest {
 			return fmt.Errorf("the SDK has version %d (stale: %t), the host %d", got.Version, got.Stale, newest)
@@ -114,7 +115,7 @@ func (a *app) awaitSplit(percent float64) (got decisions) {
 // awaitRollout sends traffic until the rollout is in the given state.
 func (a *app) awaitRollout(want donav1.RolloutStatus_State) {
 	a.d.t.Helper()
-	eventually(a.d.t, func() error {
+	poll(a.d.t, func() error {
 		a.route()
 		if rollout := a.d.status().GetRollout(); rollout.GetState() != want {
 			return fmt.Errorf("rollout is %v, want %v", rollout, want)
@@ -128,7 +129,7 @@ func (a *app) awaitRollout(want donav1.RolloutStatus_State) {
 func (a *app) awaitPlugins() {
 	a.d.t.Helper()
 	since := time.Now().Unix()
-	eventually(a.d.t, func() error {
+	poll(a.d.t, func() error {
 		a.route()
 		status := a.d.status()
 		// Only the plugin gives an endpoint outside its region the weight 0.

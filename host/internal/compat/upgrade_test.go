@@ -19,22 +19,27 @@ import (
 
 const extract = "pool extract --upstream spare --key order-1"
 
-func TestUpgradeEmbeddedStore(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "embedded")
-	upgrade(d, d.stopHost)
+func TestUpgradeEmbeddedStore(t *testing.T) { eachRelease(t, testUpgradeEmbeddedStore) }
+
+func testUpgradeEmbeddedStore(t *testing.T, released version) {
+	d := newDeployment(t, released, "embedded").withPlugins()
+	upgrade(d, released, d.stopHost)
+	downgrade(d, released)
 }
 
-func TestUpgradeRedisStore(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "redis://"+redistest.Start(t, redistest.Safe...).Addr)
-	upgrade(d, d.stopHost)
+func TestUpgradeRedisStore(t *testing.T) { eachRelease(t, testUpgradeRedisStore) }
+
+func testUpgradeRedisStore(t *testing.T, released version) {
+	d := newDeployment(t, released, "redis://"+redistest.Start(t, redistest.Safe...).Addr).withPlugins()
+	upgrade(d, released, d.stopHost)
+	downgrade(d, released)
 }
 
-func TestRestoreReleasedBackup(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "embedded")
-	upgrade(d, func() {
+func TestRestoreReleasedBackup(t *testing.T) { eachRelease(t, testRestoreReleasedBackup) }
+
+func testRestoreReleasedBackup(t *testing.T, released version) {
+	d := newDeployment(t, released, "embedded").withPlugins()
+	upgrade(d, released, func() {
 		d.dona("store backup backup.db")
 		d.stopHost()
 		must(t, os.Rename(d.path("host/data"), d.path("lost")))
@@ -49,9 +54,15 @@ func TestRestoreReleasedBackup(t *testing.T) {
 
 // upgrade fills a released host, calls stop in the middle of a rollout, and starts
 // the current host on the same data. The released SDK and gateway keep running.
-func upgrade(d *deployment, stop func()) {
+func upgrade(d *deployment, released version, stop func()) {
 	t := d.t
-	d.startHost(released)
+	checkNewerRecords := func() {}
+	if released.name == "0.1.0" {
+		d.startHost(released)
+	} else {
+		checkNewerRecords = d.startWithNewerRecords(released)
+	}
+	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	d.configureService()
 	d.dona("ingress set checkout shop.test/api --region eu")
 	d.dona("share set checkout --consumer checkout,edge")
@@ -79,23 +90,16 @@ func upgrade(d *deployment, stop func()) {
 	}
 	d.startHost(current)
 	d.dona("store check")
-	eventually(t, func() error { // a plugin's configuration is redacted until the plugin has started
-		if policy := d.dona("policy get checkout"); strings.Contains(string(policy), "***") {
-			return fmt.Errorf("the policy is redacted: %s", policy)
-		}
-		return nil
-	})
+	d.awaitUnredactedPolicy()
 
 	// The released CLI does not print fields that were added since.
 	d.cli = released
 	if got := a.awaitSplit(25); !sameRouting(got, routed) {
 		t.Error("the upgrade moved units between variants")
 	}
-	for name, got := range d.records() {
-		if proto.Size(got) == 0 || !proto.Equal(got, before[name]) {
-			t.Errorf("%s after the upgrade:\n%v\nbefore:\n%v", name, got, before[name])
-		}
-	}
+	d.expectRecords(d.records(), before)
+	checkNewerRecords()
+	d.dona("svid issue --out late --token", bootstrap.GetToken())
 	a.awaitPlugins()
 	d.checkGateway(gateway)
 
@@ -106,6 +110,38 @@ func upgrade(d *deployment, stop func()) {
 	a.awaitRollout(donav1.RolloutStatus_STATE_ROLLED_BACK)
 	a.awaitSplit(0)
 	d.attest("after")
+}
+
+// downgrade starts the released host on the store that the current host has used.
+func downgrade(d *deployment, released version) {
+	before := d.records()
+	d.stopHost()
+	d.startHost(released)
+	d.dona("store check")
+	d.awaitUnredactedPolicy()
+	d.expectRecords(d.records(), before)
+	d.attest("downgraded")
+}
+
+// awaitUnredactedPolicy waits for the strategy plugin to start. Until then, the host
+// redacts its configuration.
+func (d *deployment) awaitUnredactedPolicy() {
+	d.t.Helper()
+	poll(d.t, func() error {
+		if policy := d.dona("policy get checkout"); strings.Contains(string(policy), "***") {
+			return fmt.Errorf("the policy is redacted: %s", policy)
+		}
+		return nil
+	})
+}
+
+func (d *deployment) expectRecords(after, before map[string]proto.Message) {
+	d.t.Helper()
+	for name, got := range after {
+		if proto.Size(got) == 0 || !proto.Equal(got, before[name]) {
+			d.t.Errorf("%s after the change of version:\n%v\nbefore:\n%v", name, got, before[name])
+		}
+	}
 }
 
 // records returns the stored state that an upgrade must not change.
@@ -144,18 +180,24 @@ func sameRouting(a, b decisions) bool {
 
 // TestReleasedSDKCache starts the current SDK without a host, on the snapshot
 // that the released SDK saved.
-func TestReleasedSDKCache(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "embedded")
+func TestReleasedSDKCache(t *testing.T) { eachRelease(t, testReleasedSDKCache) }
+
+func testReleasedSDKCache(t *testing.T, released version) {
+	d := newDeployment(t, released, "embedded").withPlugins()
 	d.startHost(released)
 	d.configureService()
 	writer := d.startApp(released, "cache", stable, canary, excluded)
 	d.dona(startRollout + "--steps 25,100 --step 1h")
 	want := writer.awaitSplit(25)
+	if released.name != "0.1.0" { // also cache a segment and an extended flag
+		d.dona("segment set checkout half --match", "50%")
+		d.dona("flag set checkout beta --match", "segment(half) -> v2")
+		want = writer.awaitSplit(62.5)
+	}
 	d.stopHost()
 
 	// The cache is written in the background.
-	eventually(t, func() error {
+	poll(t, func() error {
 		reader := d.startApp(current, "cache")
 		defer reader.Kill()
 		if got := reader.route(); !got.FromDisk || !sameRouting(got, want) {

@@ -1,0 +1,83 @@
+//go:build compat
+
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/host"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/semver"
+)
+
+// version is a release or the working tree, with the directory that contains its programs.
+type version struct{ name, dir string }
+
+var current = cached("current", "current")
+
+func cached(name, dir string) version {
+	return version{name, filepath.Join(os.Getenv("COMPAT_CACHE"), dir, "bin")}
+}
+
+func (v version) program(name string) string { return filepath.Join(v.dir, name) }
+
+// releases returns the releases that make compat has built.
+func releases(t *testing.T) (all []version) {
+	t.Helper()
+	for release := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
+		name, commit, _ := strings.Cut(release, "=")
+		all = append(all, cached(name, commit))
+	}
+	if len(all) == 0 {
+		t.Fatal("COMPAT_RELEASES is not set; run make compat")
+	}
+	return all
+}
+
+// eachRelease runs test for every release, in parallel with all other tests.
+func eachRelease(t *testing.T, test func(t *testing.T, released version)) {
+	t.Parallel()
+	for _, released := range releases(t) {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, released)
+		})
+	}
+}
+
+// TestDevelopmentVersion checks that a build without version control data reports one
+// development version everywhere, and that it sorts after every release.
+func TestDevelopmentVersion(t *testing.T) {
+	t.Parallel()
+	want := strings.TrimSuffix(host.Version, "-dev") + "-dev"
+	development, _ := semver.Parse(want)
+	for _, released := range releases(t) {
+		if v, ok := semver.Parse(released.name); !ok || development.Compare(&v) <= 0 {
+			t.Errorf("%s does not sort after release %s", want, released.name)
+		}
+	}
+	d := newDeployment(t, current, "embedded")
+	for _, program := range []string{"dona", "dona-host", "proxy-gateway"} {
+		out, err := d.run(current.program(program), "--version")
+		must(t, err)
+		if got := strings.Fields(string(out)); len(got) < 2 || got[1] != "v"+want {
+			t.Errorf("%s --version printed %q, want v%s", program, out, want)
+		}
+	}
+	d.startHost(current)
+	if got := query(d, &donav1.HostStatus{}, "store info").GetVersion(); got != want {
+		t.Errorf("the host reports version %s, want %s", got, want)
+	}
+	poll(t, func() error { // a plugin's version is unknown until it has started
+		list := query(d, &donav1.ListPluginsReply{}, "plugin list").GetPlugins()
+		if !slices.ContainsFunc(list, func(p *donav1.PluginStatus) bool { return p.GetVersion() == want }) {
+			return fmt.Errorf("no built-in plugin has version %s: %v", want, list)
+		}
+		return nil
+	})
+}
