@@ -1,9 +1,12 @@
 package systest
 
 import (
+	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/dodona-project/dodona/host/spawn"
@@ -51,4 +54,16 @@ func awaitDeath(pid int, same func() bool) {
 	for deadline := time.Now().Add(Patience); same() && spawn.Alive(pid) && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
+}
+
+// PeakMemory returns the largest resident size of a process, in bytes. It requires Linux.
+func PeakMemory(t testing.TB, pid int) int64 {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	Must(t, err)
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	var kib int64
+	_, err = fmt.Sscan(rest, &kib)
+	Must(t, err)
+	return kib << 10
 }
