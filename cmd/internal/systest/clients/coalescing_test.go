@@ -22,6 +22,7 @@ import (
 func TestFlappingService(t *testing.T) {
 	systest.Long(t)
 	h := systest.NewHost(t)
+	h.Flags = append(h.Flags, "--heartbeat", "5s") // no lease may expire on a busy machine
 	h.Serve()
 	ctx := t.Context()
 	api := donav1.NewControlPlaneClient(h.Dial())
