@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/store/redis"
 )
 
 // Config is a checked configuration.
@@ -36,7 +36,7 @@ type Config struct {
 	DebugSocket     string // where pprof is served; empty = nowhere
 	Environment     string // that workers and checkers have to be of; empty = any
 	Store           string // "embedded", or a URL that Redis is parsed from
-	Redis           redis.Target
+	Redis           redistarget.Target
 	RedisReplicas   int // that hard writes wait for
 	TrustDomain     string
 	AttestationKey  string        // file of the key that reports are signed with; empty = in DataDir
@@ -246,8 +246,8 @@ func Settings() []Setting {
 			Help: "replicas that must confirm a durable write; set to the total replica count on every host",
 			set: func(c *Config, v string) error {
 				n, err := strconv.Atoi(v)
-				if err != nil || n < 0 || n > redis.MaxReplicas {
-					return fmt.Errorf("must be between 0 and %[2]d, got %[1]q", short(v), redis.MaxReplicas)
+				if err != nil || n < 0 || n > redistarget.MaxReplicas {
+					return fmt.Errorf("must be between 0 and %[2]d, got %[1]q", short(v), redistarget.MaxReplicas)
 				}
 				c.RedisReplicas = n
 				return nil

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/store/redis"
+	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
@@ -30,7 +30,7 @@ func setStore(c *Config, v string) error {
 	if !strings.Contains(v, "://") {
 		return fmt.Errorf("must be embedded or a Redis URL such as redis://host:port/db, got %q", short(v))
 	}
-	t, err := redis.ParseURL(v)
+	t, err := redistarget.ParseURL(v)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
+	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -81,14 +82,14 @@ func (p *peers) close() {
 // clientOptions are those of every connection of ours: no retries and no
 // reconnecting of the library's own, which would hide what happens.
 func (o *Options) clientOptions(addr, user, secretKey, secretFile string) (*redis.Options, error) {
-	tls, err := o.Target.tls()
+	tls, err := redistarget.TLSConfig(&o.Target)
 	if err != nil {
 		return nil, err
 	}
 	ro := &redis.Options{
 		Addr: addr,
 		CredentialsProviderContext: func(context.Context) (string, string, error) {
-			password, err := readSecret(secretKey, secretFile)
+			password, err := redistarget.ReadPassword(secretKey, secretFile)
 			return user, password, err
 		},
 		TLSConfig: tls, Protocol: 2, DisableIdentity: true,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -145,7 +146,7 @@ func answered(err error) bool { return serverText(err) != "" }
 // unsent reports whether a call has certainly not reached the server.
 func unsent(err error) bool {
 	var dial *dialError
-	var secret *secretError
+	var secret *redistarget.PasswordError
 	return errors.Is(err, errMoved) || errors.As(err, &secret) || errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) ||
 		errors.Is(err, redis.ErrClosed) || errors.As(err, &dial)
 }

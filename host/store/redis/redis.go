@@ -40,9 +40,6 @@ const (
 // maxCalls is how many calls to the server one host has under way.
 const maxCalls = 64
 
-// MaxReplicas bounds Options.Replicas.
-const MaxReplicas = 16
-
 // Options of Open. What is left zero takes the default that is named.
 type Options struct {
 	// Target says where the server is and who we are there; see ParseURL.

@@ -1,4 +1,7 @@
-package redis
+// Package redistarget parses and validates the address and credentials of a Redis
+// store. The configuration loader and the Redis store both use it; it does not import
+// the Redis client, so that programs that only read configuration do not link it.
+package redistarget
 
 import (
 	"errors"
@@ -10,28 +13,31 @@ import (
 	"strings"
 )
 
-// Kind is how the server is found.
+// MaxReplicas limits the number of replicas that must confirm a durable write.
+const MaxReplicas = 16
+
+// Kind is the deployment type, which determines how the master is found.
 type Kind int
 
 const (
 	Standalone Kind = iota // one address
-	Sentinel               // the master that Sentinels name
+	Sentinel               // the master that the Sentinels report
 	Cluster                // the master of our keys' slot
 )
 
-// A Target is a server and how to speak to it.
+// A Target is a Redis deployment and the settings for connecting to it.
 type Target struct {
 	Kind    Kind
 	Addrs   []string // host:port of the server, the Sentinels or some nodes
-	Master  string   // Sentinel: the name they know it by
+	Master  string   // Sentinel: the master's name
 	DB      int      // 0 in a Cluster
 	User    string   // ACL user; empty: the default user
 	TLS     bool
-	Cluster string // hosts of one name share their data: the tag of all keys
+	Cluster string // hash tag of all keys; hosts with the same name share their data
 
 	PasswordFile         string // read again for each connection
 	SentinelPasswordFile string // as PasswordFile, for the Sentinels
-	CAFile               string // TLS: who vouches for the server; empty: the system's
+	CAFile               string // TLS: CAs that verify the server; empty: the system's
 	ServerName           string // TLS: the name in the server's certificate; empty: the address
 	CertFile, KeyFile    string // TLS: the client certificate; read again for each connection
 	SentinelUser         string // ACL user on the Sentinels; empty: the default user
@@ -43,15 +49,15 @@ var clusterName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 var name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) // of a user or a master
 var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?$`)
 
-// ParseURL reads the forms
+// ParseURL parses the forms
 //
 //	redis://[user@]host[:port][/db]
 //	redis+sentinel://[user@]host:port,host:port/master[/db]
 //	redis+cluster://[user@]host:port,host:port
 //
 // and the same with rediss, for TLS. The ports default to 6379, and 26379 for
-// Sentinels. A password is refused: it belongs in a file. The error continues
-// "store: ", and nothing that could be a secret is in it.
+// Sentinels. A password is rejected, because it belongs in a file. The error is
+// meant to follow "store: " and contains nothing that could be a secret.
 func ParseURL(text string) (Target, error) {
 	bad := func(format string, args ...any) (Target, error) {
 		return Target{}, fmt.Errorf(format, args...)
@@ -139,8 +145,8 @@ func address(text, port string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// Check finds what the settings beside the URL get wrong, and reads the files that
-// they name. The error begins with the setting's key.
+// Check validates the settings other than the URL, and reads the files that they
+// name. The error begins with the setting's key.
 func (t *Target) Check() error {
 	switch {
 	case len(t.Addrs) == 0:
@@ -166,17 +172,17 @@ func (t *Target) Check() error {
 	case t.SentinelPasswordFile != "" && t.Kind != Sentinel:
 		return errors.New("store.redis.sentinel_password_file: is set, but store is not a Sentinel URL")
 	}
-	if _, err := t.tls(); err != nil {
+	if _, err := TLSConfig(t); err != nil {
 		return err
 	}
-	if _, err := readSecret("store.redis.password_file", t.PasswordFile); err != nil {
+	if _, err := ReadPassword("store.redis.password_file", t.PasswordFile); err != nil {
 		return err
 	}
-	_, err := readSecret("store.redis.sentinel_password_file", t.SentinelPasswordFile)
+	_, err := ReadPassword("store.redis.sentinel_password_file", t.SentinelPasswordFile)
 	return err
 }
 
-// String is the target without secrets, as its URL.
+// String returns the target's URL, which contains no secrets.
 func (t *Target) String() string {
 	scheme := "redis"
 	if t.TLS {

@@ -1,4 +1,4 @@
-package redis
+package redistarget
 
 import (
 	"crypto/tls"
@@ -11,43 +11,43 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
-// maxSecret is more than any password; a file above it is another file.
+// maxSecret limits a password file. A larger file is most likely the wrong one.
 const maxSecret = 4 << 10
 
-// secretError is one of a file with a secret: nothing was sent without it.
-type secretError struct{ error }
+// A PasswordError reports an unusable password file. No command was sent.
+type PasswordError struct{ error }
 
-func (e *secretError) Unwrap() error { return e.error }
+func (e *PasswordError) Unwrap() error { return e.error }
 
-// readSecret returns what a password file holds, without its line break. No file,
-// no password. key is the setting that names it.
-func readSecret(key, name string) (string, error) {
+// ReadPassword returns the password in a file, or "" if name is empty. key is the
+// setting that errors refer to.
+func ReadPassword(key, name string) (string, error) {
 	if name == "" {
 		return "", nil
 	}
-	refuse := func(format string, args ...any) error {
-		return &secretError{fmt.Errorf("%s: "+format, append([]any{key}, args...)...)}
+	invalid := func(format string, args ...any) error {
+		return &PasswordError{fmt.Errorf("%s: "+format, append([]any{key}, args...)...)}
 	}
 	info, err := os.Stat(name)
 	if err != nil {
-		return "", refuse("%w", err)
+		return "", invalid("%w", err)
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxSecret {
-		return "", refuse("%s must be a regular file containing a password of at most %d bytes", name, maxSecret)
+		return "", invalid("%s must be a regular file containing a password of at most %d bytes", name, maxSecret)
 	}
 	text, err := secretfile.Read(name, maxSecret)
 	if err != nil {
-		return "", refuse("%w", err)
+		return "", invalid("%w", err)
 	}
 	secret := textfile.TrimBlankLines(string(text))
 	if secret == "" || strings.ContainsAny(secret, "\r\n\x00") {
-		return "", refuse("%s must contain exactly one line with the password", name)
+		return "", invalid("%s must contain exactly one line with the password", name)
 	}
 	return secret, nil
 }
 
-// tls returns the TLS settings, nil without TLS.
-func (t *Target) tls() (*tls.Config, error) {
+// TLSConfig returns the target's TLS settings, or nil if it does not use TLS.
+func TLSConfig(t *Target) (*tls.Config, error) {
 	if !t.TLS {
 		return nil, nil
 	}
