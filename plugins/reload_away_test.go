@@ -95,8 +95,8 @@ func TestResetIsUsedUp(t *testing.T) {
 	}
 }
 
-// Who waits for a reload can give up at once, however long the start takes, and
-// the old process serves on.
+// A caller can cancel a reload without waiting for the new process to start, and the
+// old process keeps serving.
 func TestReloadIsCancellable(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -107,7 +107,7 @@ func TestReloadIsCancellable(t *testing.T) {
 	o.Plugins = map[plugins.ID]plugins.PluginConfig{
 		{Kind: plugins.KindAnalysis, Name: "acts"}: {Env: map[string]string{"HANG_AT_START_IF": slow}},
 	}
-	o.Limits.Handshake = 3 * time.Second
+	o.Limits.Handshake = 10 * time.Second
 	h := startHost(t, o)
 	await(t, h, plugins.KindAnalysis, "acts")
 	if err := os.WriteFile(slow, nil, 0o600); err != nil {
@@ -117,14 +117,12 @@ func TestReloadIsCancellable(t *testing.T) {
 	answer := make(chan error, 1)
 	go func() { answer <- h.Reload(ctx, plugins.KindAnalysis, "acts") }()
 	eventually(t, h, "the second start", func() bool { return stateOf(t, h, "acts").GetStarts() == 2 })
-	began := time.Now()
 	cancel()
 	if err := <-answer; !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	t.Logf("gave up within %v", time.Since(began))
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("giving up took %v, as long as a start", took)
+	if reason := stateOf(t, h, "acts").GetReason(); strings.Contains(reason, "no handshake") {
+		t.Errorf("Reload returned only after the start had failed: %s", reason)
 	}
 	// A second one waits for its turn, and can give up as well.
 	ctx, cancel = context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -137,7 +135,7 @@ func TestReloadIsCancellable(t *testing.T) {
 	}
 	eventually(t, h, "why the reload failed", func() bool {
 		s := stateOf(t, h, "acts")
-		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "keeping generation 1: no handshake within 3s")
+		return s.GetState() == "ready" && strings.Contains(s.GetReason(), "keeping generation 1: no handshake within 10s")
 	})
 }
 

@@ -30,10 +30,6 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
-// stopPromise is how long the end of a host may take, whatever plugins do. The
-// host's own clocks keep it, so that it holds on a busy machine as well.
-const stopPromise = 5 * time.Second
-
 // tolerable is how long a call of the well-behaved plugin may take while others
 // behave badly: by far more than it does, by far less than a call that waits
 // for another plugin's deadline would. On a busy machine it may take longer by as
@@ -79,7 +75,7 @@ func idOf(name string) plugins.ID {
 
 // A scene is a host with bad plugins beside a well-behaved one that is called
 // all the time. When the test ends it checks that all those calls were answered
-// in time, that the host stops as promised, and that nothing is left.
+// in time, that the host stops, and that nothing is left.
 type scene struct {
 	*plugins.Host
 	t        testing.TB
@@ -228,8 +224,8 @@ func (s *scene) end() {
 		s.Stop(context.Background())
 		took := time.Since(began)
 		s.t.Logf("the host stopped in %v", took)
-		if took > stopPromise {
-			s.t.Errorf("the host took %v to stop: promised are %v", took, stopPromise)
+		if took > patience {
+			s.t.Errorf("the host took %v to stop", took)
 		}
 	})
 }

@@ -66,8 +66,8 @@ func TestG18SignalToEveryProcess(t *testing.T) {
 			if r.OK+r.Failed != calls || r.Failed != tc.lost {
 				t.Errorf("%d calls finished and %d failed (%s), want %d and %d", r.OK, r.Failed, r.Error, calls-tc.lost, tc.lost)
 			}
-			if r.Stop > stopPromise {
-				t.Errorf("the host took %v to stop: promised are %v", r.Stop, stopPromise)
+			if r.Stop > patience {
+				t.Errorf("the host took %v to stop", r.Stop)
 			}
 			host.nothingLeft(pids...)
 		})

@@ -114,7 +114,8 @@ func TestConfigureThatHangs(t *testing.T) {
 // up, and not the end of the host.
 func TestHangingStartHoldsNobodyUp(t *testing.T) {
 	beside(t)
-	s := play(t, cast{"silent": "silent", "upgraded": "sdk"}, nil)
+	// The starts never time out, so a caller that waited for one would hang.
+	s := play(t, cast{"silent": "silent", "upgraded": "sdk"}, func(o *plugins.Options) { o.Limits.Handshake = time.Hour })
 	s.ready("upgraded")
 	if err := s.Ensure(plugins.KindAnalysis, "silent"); err != nil {
 		t.Fatal(err)
@@ -123,11 +124,8 @@ func TestHangingStartHoldsNobodyUp(t *testing.T) {
 	s.catalog.Put(idOf("upgraded"), program(t).File(idOf("upgraded"), "silent"))
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	began := time.Now()
-	err := s.Reload(ctx, plugins.KindAnalysis, "upgraded")
-	t.Logf("the caller of Reload is back after %v of its 200ms: %v", time.Since(began), err)
-	if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > 2*time.Second {
-		t.Errorf("Reload: %v after %v", err, time.Since(began))
+	if err := s.Reload(ctx, plugins.KindAnalysis, "upgraded"); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Reload: %v", err)
 	}
 	s.must("upgraded", "")
 }

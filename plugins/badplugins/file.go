@@ -28,7 +28,8 @@ func Build() (*Program, error) {
 		return nil, err
 	}
 	p := &Program{dir: dir, path: filepath.Join(dir, "badplugin")}
-	cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", p.path, "github.com/dodona-project/dodona/plugins/badplugins/program")
+	// Unlike go build, go run keeps the linked program in the build cache.
+	cmd := exec.Command("go", "run", "-exec=cp", "github.com/dodona-project/dodona/plugins/badplugins/program", p.path)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		_ = os.RemoveAll(dir)
 		return nil, fmt.Errorf("build the bad plugins: %w: %s", err, bytes.TrimSpace(out))

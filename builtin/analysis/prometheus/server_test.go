@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -91,51 +92,29 @@ scrape_configs:
 		t.Fatal(err)
 	}
 	defer log.Close()
-	start := func() (base string, ended chan struct{}) {
-		address := freeAddress(t)
-		cmd := exec.Command(binary, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"),
-			"--web.listen-address="+address, "--log.level=warn")
-		cmd.Stdout, cmd.Stderr = log, log
-		if err := cmd.Start(); err != nil {
-			t.Fatalf("start %s: %v", binary, err)
-		}
-		ended = make(chan struct{})
-		go func() { defer close(ended); cmd.Wait() }()
-		t.Cleanup(func() {
-			cmd.Process.Kill()
-			<-ended
-		})
-		return "http://" + address, ended
+	cmd := exec.Command(binary, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:0")
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatalf("start %s: %v", binary, err)
 	}
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
 
-	base, ended := start()
-	deadline := time.After(60 * time.Second)
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
-	for {
-		r := ask(t, &donav1.AnalysisQuery{PrometheusUrl: base, Query: "latency_seconds"})
-		if r.HasValue {
-			return base
-		}
-		select {
-		case <-again.C:
-		case <-ended: // between finding a free port and taking it somebody else may
-			base, ended = start()
-		case <-deadline:
-			said, _ := os.ReadFile(log.Name())
-			t.Fatalf("%s did not scrape within 60 s: %s\n%s", binary, r.Detail, said)
+	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)\s`)
+	var output []byte
+	for deadline := time.Now().Add(90 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+		output, _ = os.ReadFile(log.Name())
+		if m := listening.FindSubmatch(output); m != nil {
+			base := "http://" + string(m[1])
+			if ask(t, &donav1.AnalysisQuery{PrometheusUrl: base, Query: "latency_seconds"}).HasValue {
+				return base
+			}
 		}
 	}
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+	t.Fatalf("%s did not scrape within 90 s:\n%s", binary, output)
+	return ""
 }
 
 // A real server answers each form of query; its clock and its words are not
@@ -195,7 +174,15 @@ func TestRealServer(t *testing.T) {
 
 // A server that is gone is a reason, not an error.
 func TestUnreachable(t *testing.T) {
-	for _, base := range []string{"http://" + freeAddress(t), "ftp://127.0.0.1", "http://", "%zz", ""} {
+	// The client end of a connection reserves a port on which nothing listens.
+	server := httptest.NewServer(nil)
+	defer server.Close()
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for _, base := range []string{"http://" + conn.LocalAddr().String(), "ftp://127.0.0.1", "http://", "%zz", ""} {
 		if got := show(ask(t, &donav1.AnalysisQuery{PrometheusUrl: base, Query: "up"})); !strings.HasPrefix(got, "MISSING unreachable: ") {
 			t.Errorf("%q: %s", base, got)
 		}
