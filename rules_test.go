@@ -258,7 +258,9 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		targets[string(m[1])] = true
 	}
 	bin := t.TempDir()
-	output(t, "go", "build", "-ldflags=-s -w", "-o", bin+"/", "./cmd/dona", "./cmd/dona-host")
+	for _, program := range []string{"dona", "dona-host"} {
+		output(t, "go", "run", "-exec=cp", "./cmd/"+program, bin) // go run caches the link
+	}
 	helps := map[string]string{} // what a command says of itself; empty = it is not known
 	help := func(program string, command []string) string {
 		key := strings.Join(append([]string{program}, command...), " ")

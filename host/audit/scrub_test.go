@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -59,16 +60,6 @@ func at(seq uint64, do func(lines []store.LogEntry, i int) []store.LogEntry) fun
 			}
 		}
 		return lines, nil
-	}
-}
-
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for limit := time.Now().Add(30 * time.Second); !is(); {
-		if time.Now().After(limit) {
-			t.Fatalf("%s: never", what)
-		}
-		<-time.After(time.Millisecond)
 	}
 }
 
@@ -136,7 +127,7 @@ func TestScrub(t *testing.T) {
 				})
 			}
 			bad.set(tc.alter)
-			eventually(t, "the damage to be named", func() bool {
+			testwait.Until(t, "the damage to be named", func() bool {
 				d := log.Damaged()
 				return len(d) == 1 && strings.Contains(d[0], tc.want)
 			})
@@ -159,7 +150,7 @@ func TestScrub(t *testing.T) {
 				t.Errorf("dona_audit_damaged_chains is %v", n)
 			}
 			bad.set(nil)
-			eventually(t, "the chain to hold again", func() bool { return len(log.Damaged()) == 0 })
+			testwait.Until(t, "the chain to hold again", func() bool { return len(log.Damaged()) == 0 })
 			if err := write("web", "flag.set"); err != nil {
 				t.Errorf("a control action on the chain as it was: %v", err)
 			}

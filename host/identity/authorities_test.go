@@ -23,6 +23,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -285,7 +286,7 @@ func TestRollover(t *testing.T) {
 	if files := caFiles(t, two.DataDir); len(files) != 1 {
 		t.Errorf("a refused step left %v", files)
 	}
-	waitFor(t, "the other host's bundle", func() bool { return len(b.Bundle()) == 2 })
+	testwait.Until(t, "the other host's bundle", func() bool { return len(b.Bundle()) == 2 })
 	before := renew(t, b)
 	if leaf := issued(t, before); leaf.Issuer.String() != first.Subject.String() || len(certificates(t, before.Bundle)) != 2 {
 		t.Errorf("while one is prepared, %s signs, and the bundle has %d", leaf.Issuer, len(certificates(t, before.Bundle)))
@@ -332,7 +333,7 @@ func TestRollover(t *testing.T) {
 		}
 	}
 	oldFile := filepath.Join(one.DataDir, "ca", strings.TrimPrefix(state.Old, "sha256:")+".pem")
-	waitFor(t, "the old authority to be retired", func() bool {
+	testwait.Until(t, "the old authority to be retired", func() bool {
 		state, err := b.Status(t.Context())
 		fatal(t, err)
 		if state.Old == "" {
@@ -344,7 +345,7 @@ func TestRollover(t *testing.T) {
 		}
 		return err == nil
 	})
-	waitFor(t, "both bundles", func() bool { return len(a.Bundle()) == 1 && len(b.Bundle()) == 1 })
+	testwait.Until(t, "both bundles", func() bool { return len(a.Bundle()) == 1 && len(b.Bundle()) == 1 })
 	if _, err := os.Stat(oldFile); !os.IsNotExist(err) {
 		t.Errorf("the key of a retired authority is still there: %v", err)
 	}

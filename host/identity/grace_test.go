@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -81,10 +82,10 @@ func TestOverdueAlarm(t *testing.T) {
 	fatal(t, err)
 	setClock(o.TTL)
 	follow(t, i)
-	waitFor(t, "the alarm", func() bool { return len(i.Alarms()) > 0 })
+	testwait.Until(t, "the alarm", func() bool { return len(i.Alarms()) > 0 })
 	if got := i.Alarms(); len(got) != 1 || !strings.Contains(got[0], "svc/web has stopped renewing: its certificate expired at") {
 		t.Errorf("alarms: %q", got)
 	}
 	setClock(time.Hour)
-	waitFor(t, "the alarm to clear", func() bool { return len(i.Alarms()) == 0 })
+	testwait.Until(t, "the alarm to clear", func() bool { return len(i.Alarms()) == 0 })
 }

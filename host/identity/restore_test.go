@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -77,7 +78,7 @@ func TestUnrelatedCARecordKeepsKeysAndTrust(t *testing.T) {
 	erase()
 	other := open(t, options(t, st)) // a host with an empty data directory creates a CA
 	follow(t, i)
-	waitFor(t, "the alarm", func() bool { return strings.Contains(strings.Join(i.Alarms(), ""), "another cluster") })
+	testwait.Until(t, "the alarm", func() bool { return strings.Contains(strings.Join(i.Alarms(), ""), "another cluster") })
 	if files := caFiles(t, o.DataDir); len(files) != 1 {
 		t.Errorf("key files: %v", files)
 	}
@@ -99,7 +100,7 @@ func TestDropDeletesTheKeyOnEveryHost(t *testing.T) {
 	follow(t, open(t, two))
 	_, err = a.Drop(t.Context(), admin)
 	fatal(t, err)
-	waitFor(t, "the other host to delete the key", func() bool { return len(caFiles(t, two.DataDir)) == 1 })
+	testwait.Until(t, "the other host to delete the key", func() bool { return len(caFiles(t, two.DataDir)) == 1 })
 }
 
 func TestRevocationsSurviveAnErasedStore(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
@@ -102,10 +103,10 @@ func TestRevokeForeignID(t *testing.T) {
 	before, after := &x509.Certificate{NotBefore: time.Now()}, &x509.Certificate{NotBefore: time.Now().Add(time.Hour)}
 	_, err := i.Revoke(t.Context(), admin, id, "")
 	fatal(t, err)
-	waitFor(t, "the other host to reject even a reissued certificate", func() bool { return o.Revocations.Revoked(id, after) })
+	testwait.Until(t, "the other host to reject even a reissued certificate", func() bool { return o.Revocations.Revoked(id, after) })
 	_, err = i.Reinstate(t.Context(), admin, id)
 	fatal(t, err)
-	waitFor(t, "the reinstatement", func() bool { return !o.Revocations.Revoked(id, after) })
+	testwait.Until(t, "the reinstatement", func() bool { return !o.Revocations.Revoked(id, after) })
 	if !o.Revocations.Revoked(id, before) {
 		t.Error("the old certificate is valid again")
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
@@ -20,7 +21,7 @@ func TestActivationWaitsOneLifetime(t *testing.T) {
 	}
 	o.TTL = 50 * time.Millisecond
 	i = open(t, o)
-	waitFor(t, "the activation", func() bool {
+	testwait.Until(t, "the activation", func() bool {
 		status, err := i.ActivateWhenTrusted(t.Context(), admin)
 		return err == nil && status.Active == prepared.Prepared
 	})
@@ -41,7 +42,7 @@ func TestActivationNamesIdentitiesThatMissedTheBundle(t *testing.T) {
 	_, err = i.Prepare(t.Context(), admin)
 	fatal(t, err)
 
-	waitFor(t, "the offline identity to be named", func() bool {
+	testwait.Until(t, "the offline identity to be named", func() bool {
 		_, err := i.ActivateWhenTrusted(t.Context(), admin)
 		if err == nil || strings.Contains(err.Error(), "running") {
 			t.Fatalf("activation returned %v", err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -67,7 +68,7 @@ func TestTokens(t *testing.T) {
 	no("no token", "hello", identity.Request{Service: "checkout"})
 	no("a megabyte", strings.Repeat("a", 1<<20), identity.Request{Service: "checkout"})
 	no("only its id", live.ID, identity.Request{Service: "checkout"})
-	waitFor(t, "the token to expire", func() bool { return time.Now().After(short.Expires.Add(time.Millisecond)) })
+	testwait.Until(t, "the token to expire", func() bool { return time.Now().After(short.Expires.Add(time.Millisecond)) })
 	no("expired", short.Text, identity.Request{Service: "checkout"})
 	for _, text := range texts {
 		if text != texts[0] {
@@ -100,22 +101,13 @@ func TestTokens(t *testing.T) {
 	}))
 }
 
-func waitFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waited a minute for %s", what)
-		}
-	}
-}
-
 // TestExpiredTokensGo: what has run out is not kept for ever.
 func TestExpiredTokensGo(t *testing.T) {
 	st := memory(t)
 	i := open(t, options(t, st))
 	short, err := i.CreateToken(t.Context(), "local:dev", identity.TokenRequest{Service: "checkout", TTL: time.Second})
 	fatal(t, err)
-	waitFor(t, "the record to go", func() bool {
+	testwait.Until(t, "the record to go", func() bool {
 		tokenFor(t, i, "web", 1)
 		gone := false
 		fatal(t, st.View(t.Context(), func(tx store.ReadTx) error {

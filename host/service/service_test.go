@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -813,17 +814,12 @@ func TestPlanner(t *testing.T) {
 
 func eventually(t testing.TB, ok func() bool, why func() string) {
 	t.Helper()
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatal(why())
+	testwait.Eventually(t, func() error {
+		if ok() {
+			return nil
 		}
-	}
+		return errors.New(why())
+	})
 }
 
 // counted takes calls as rollouts would.

@@ -14,6 +14,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // brittle is a connection that breaks after it has read so many bytes.
@@ -88,7 +89,7 @@ func TestResetInASnapshot(t *testing.T) {
 					if form == "delta" {
 						want = 8
 					}
-					until(t, "the snapshot is there", func() bool { whole(); return svc.Status().Version == want })
+					donatest.Until(t, "the snapshot is there", func() bool { whole(); return svc.Status().Version == want })
 					whole()
 					p, err := svc.Pick(t.Context(), dona.Request{})
 					if err != nil || p.Endpoint.Address != fmt.Sprintf("10.0.0.1:%d", want) {

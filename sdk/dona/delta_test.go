@@ -14,6 +14,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // moved is checkout at a version where every endpoint's port is the version.
@@ -45,11 +46,11 @@ func TestDeltasAreApplied(t *testing.T) {
 		t.Error("the watch does not ask for deltas")
 	}
 	h.push(moved(9), step(7, 8), step(8, 9))
-	until(t, "both are applied", func() bool { return svc.Status().Version == 9 })
+	donatest.Until(t, "both are applied", func() bool { return svc.Status().Version == 9 })
 	if p, err := svc.Pick(t.Context(), dona.Request{}); err != nil || !strings.HasSuffix(p.Endpoint.Address, ":9") {
 		t.Errorf("picked %+v, %v", p.Endpoint, err)
 	}
-	until(t, "it is reported", func() bool {
+	donatest.Until(t, "it is reported", func() bool {
 		return look(h, func() bool {
 			for _, b := range h.batches {
 				for _, a := range b.Applied {
@@ -69,19 +70,19 @@ func TestDeltasAreApplied(t *testing.T) {
 	d.RemovedEndpoints, d.RemovedFlags = []string{"a"}, []string{"use-v2"}
 	d.Checksum = sealed(bare).Checksum
 	h.push(bare, d)
-	until(t, "the empty lists are applied", func() bool { return svc.Status().Version == 10 })
+	donatest.Until(t, "the empty lists are applied", func() bool { return svc.Status().Version == 10 })
 	if p, err := svc.Pick(t.Context(), dona.Request{}); err != nil || p.Decision.Kind != dona.KindOnlyVariant || p.Endpoint.ID != "b" {
 		t.Errorf("without weights: %+v, %v", p.Decision, err)
 	}
 	// It comes back with what the deltas came to.
 	h.cutStreams()
-	until(t, "the watch is back", func() bool {
+	donatest.Until(t, "the watch is back", func() bool {
 		return look(h, func() bool {
 			w := h.watches[len(h.watches)-1]
 			return w.LastVersion == 10 && string(w.LastChecksum) == string(d.Checksum)
 		})
 	})
-	until(t, "the host confirms", func() bool { return !svc.Status().Stale })
+	donatest.Until(t, "the host confirms", func() bool { return !svc.Status().Stale })
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -125,8 +126,8 @@ func TestDeltaFaults(t *testing.T) {
 				}
 			})
 			h.push(moved(10), tc.frames...)
-			until(t, "the rejection is reported", func() bool { return rejected(h, tc.at, tc.why) })
-			until(t, "a full frame is asked for and applied", func() bool {
+			donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, tc.at, tc.why) })
+			donatest.Until(t, "a full frame is asked for and applied", func() bool {
 				st := svc.Status()
 				return st.Version == 10 && !st.Stale && look(h, func() bool { return h.watches[len(h.watches)-1].LastVersion == 0 })
 			})
@@ -136,7 +137,7 @@ func TestDeltaFaults(t *testing.T) {
 				t.Error("a frame that did not fit was used")
 			}
 			h.push(moved(11), step(10, 11))
-			until(t, "deltas go on", func() bool { return svc.Status().Version == 11 })
+			donatest.Until(t, "deltas go on", func() bool { return svc.Status().Version == 11 })
 			if n := look(h, func() int { return len(h.watches) }); n != 2 {
 				t.Errorf("%d watches, want 2", n)
 			}
@@ -189,7 +190,7 @@ func TestDeltasAreAtomic(t *testing.T) {
 		frames = append(frames, step(v, v+1))
 	}
 	h.push(moved(last), frames...)
-	until(t, "all are applied", func() bool { return svc.Status().Version == last })
+	donatest.Until(t, "all are applied", func() bool { return svc.Status().Version == last })
 	stop()
 	versions := 0
 	seen.Range(func(any, any) bool { versions++; return true })
@@ -214,12 +215,12 @@ func TestDeltaAfterAnUnusablePlan(t *testing.T) {
 	back := step(8, 9)
 	back.Replaced = append(back.Replaced, donav1.ConfigSnapshot_SECTION_PLAN)
 	h.push(novel, d)
-	until(t, "the rejection is reported", func() bool { return rejected(h, 8, `strategy "novel" has algorithm 42`) })
+	donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, 8, `strategy "novel" has algorithm 42`) })
 	if st := svc.Status(); st.Version != 7 || st.Problem == nil {
 		t.Errorf("got %+v", st)
 	}
 	h.push(moved(9), back)
-	until(t, "the next version is applied", func() bool { st := svc.Status(); return st.Version == 9 && st.Problem == nil })
+	donatest.Until(t, "the next version is applied", func() bool { st := svc.Status(); return st.Version == 9 && st.Problem == nil })
 	if n := look(h, func() int { return len(h.watches) }); n != 1 {
 		t.Errorf("%d watches, want 1", n)
 	}
@@ -230,7 +231,7 @@ func TestDeltaAsTheFirstFrame(t *testing.T) {
 	h := startHost(t)
 	h.publishRaw(step(6, 7))
 	svc := dial(t, h.address).Service("checkout")
-	until(t, "the rejection is reported", func() bool { return rejected(h, 7, "is the first frame") })
+	donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, 7, "is the first frame") })
 	if st := svc.Status(); st.Version != 0 {
 		t.Errorf("applied %+v", st)
 	}

@@ -218,22 +218,6 @@ func look[T any](h *fakeHost, f func() T) T {
 	return f()
 }
 
-// until waits for a condition, with a deadline that only a hang reaches.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(30 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatalf("waited in vain until %s", what)
-		}
-	}
-}
-
 func dial(t testing.TB, target string, opts ...dona.Option) *dona.Client {
 	t.Helper()
 	opts = append([]dona.Option{dona.WithReportInterval(10 * time.Millisecond), dona.WithRandom(func() float64 { return 0.02 })}, opts...)

@@ -21,6 +21,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // deployment is hosts in memory, by address, each with what it has to tell.
@@ -396,7 +397,7 @@ func TestWatchesByTheNameOfItsReports(t *testing.T) {
 	h.reportErr = []error{status.Error(codes.Aborted, "another process has this name")}
 	svc := dial(t, h.address).Service("checkout")
 	ready(t, svc)
-	until(t, "the new name watches and reports version 7", func() bool {
+	donatest.Until(t, "the new name watches and reports version 7", func() bool {
 		if svc.Status().Stale {
 			t.Fatal("stale while the host is there")
 		}
@@ -434,7 +435,7 @@ func TestReportMovesAsItIs(t *testing.T) {
 			return h.batches[0]
 		})
 	}
-	until(t, "the other host has the report", func() bool { return first(two) != nil })
+	donatest.Until(t, "the other host has the report", func() bool { return first(two) != nil })
 	if a, b := first(one), first(two); !proto.Equal(a, b) || a.Sequence == 0 {
 		t.Errorf("sent %v, then %v", a, b)
 	}
@@ -690,7 +691,7 @@ func TestResetsBetweenTwoHosts(t *testing.T) {
 			proxies[random.IntN(2)].reset()
 		}
 		before := svc.Status().Version
-		until(t, "one more version is there", func() bool {
+		donatest.Until(t, "one more version is there", func() bool {
 			now := svc.Status().Version
 			if now < before {
 				t.Fatalf("version %d after %d", now, before)
@@ -699,7 +700,7 @@ func TestResetsBetweenTwoHosts(t *testing.T) {
 		})
 	}
 	lags.publish(moved(newest))
-	until(t, "all is well", func() bool { st := svc.Status(); return st.Version == newest && !st.Stale && r.Problem() == nil })
+	donatest.Until(t, "all is well", func() bool { st := svc.Status(); return st.Version == newest && !st.Stale && r.Problem() == nil })
 	stop()
 	watches := len(look(ahead, func() []*donav1.WatchConfigRequest { return ahead.watches })) +
 		len(look(lags, func() []*donav1.WatchConfigRequest { return lags.watches }))

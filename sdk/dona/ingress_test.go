@@ -21,6 +21,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func (h *fakeHost) ListServices(context.Context, *donav1.ListServicesRequest) (*donav1.ListServicesReply, error) {
@@ -154,7 +155,7 @@ func TestIngressRoutes(t *testing.T) {
 		t.Errorf("eu was asked %d times, us %d", euHits.Load(), usHits.Load())
 	}
 	// The ingress is the caller, of the watch and of every call.
-	until(t, "all calls are reported", func() bool { return client.Stats().Reported > 0 && calls(h) == 24 })
+	donatest.Until(t, "all calls are reported", func() bool { return client.Stats().Reported > 0 && calls(h) == 24 })
 	look(h, func() bool {
 		for _, b := range h.batches {
 			for _, c := range b.Calls {
@@ -208,7 +209,7 @@ func TestIngressTriesAnother(t *testing.T) {
 		}
 	}
 	h.publish(snapshotOf(2, instance("b", closedPort, "eu")))
-	until(t, "the good one is gone", func() bool { code, _ := get(i, http.MethodGet, "http://a/", ""); return code == 503 })
+	donatest.Until(t, "the good one is gone", func() bool { code, _ := get(i, http.MethodGet, "http://a/", ""); return code == 503 })
 }
 
 // TestIngressOutcomes: an answer of 500 counts as an error of the endpoint.
@@ -221,7 +222,7 @@ func TestIngressOutcomes(t *testing.T) {
 	if code, _ := get(i, http.MethodGet, "http://a/", ""); code != 500 {
 		t.Fatalf("the answer is %d", code)
 	}
-	until(t, "the call is reported", func() bool { return calls(h) == 1 })
+	donatest.Until(t, "the call is reported", func() bool { return calls(h) == 1 })
 	look(h, func() bool {
 		for _, b := range h.batches {
 			for _, c := range b.Calls {
@@ -280,7 +281,7 @@ func TestIngressUpgrade(t *testing.T) {
 		t.Errorf("the other side says %q, %v", line, err)
 	}
 	_ = conn.Close()
-	until(t, "the call is reported", func() bool { return calls(h) == 1 })
+	donatest.Until(t, "the call is reported", func() bool { return calls(h) == 1 })
 }
 
 // TestIngressRulesChange: rules come and go, and stay as they are while no host
@@ -296,16 +297,16 @@ func TestIngressRulesChange(t *testing.T) {
 		t.Fatal("the first rules are not in use")
 	}
 	h.route(&donav1.Ingress{Service: "checkout", Host: "b", PathPrefix: "/"}, &donav1.Ingress{Service: "checkout", Host: "C", PathPrefix: "/"})
-	until(t, "the new rules are in use", func() bool { return serves("b") && !serves("a") })
-	until(t, "the wrong one is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), `"C"`) })
+	donatest.Until(t, "the new rules are in use", func() bool { return serves("b") && !serves("a") })
+	donatest.Until(t, "the wrong one is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), `"C"`) })
 	look(h, func() bool { h.statusErr = status.Error(codes.Unavailable, "the host is away"); return true })
-	until(t, "the absence is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), "away") })
+	donatest.Until(t, "the absence is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), "away") })
 	if !serves("b") {
 		t.Error("without a host the last rules are gone")
 	}
 	look(h, func() bool { h.statusErr = nil; return true })
 	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"})
-	until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
+	donatest.Until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
 	if rules := i.Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
 		t.Errorf("the rules are %v", rules)
 	}

@@ -220,7 +220,7 @@ func TestFailingCanaryIsAvoidedWithoutAHost(t *testing.T) {
 			t.Fatalf("with a host, the canary got %d of 200 calls", normal)
 		}
 		h.stop()
-		until(t, "the snapshot is stale", func() bool { return svc.Status().Stale })
+		donatest.Until(t, "the snapshot is stale", func() bool { return svc.Status().Stale })
 		expect("healthy", normal)
 		expect("failing", 5, "v2")
 		expect("avoided", 0)
@@ -229,7 +229,7 @@ func TestFailingCanaryIsAvoidedWithoutAHost(t *testing.T) {
 		pickMany(t, svc, 200, "v2")
 		expect("avoided again", 0)
 		startHostAt(t, h.address).publish(s)
-		until(t, "the snapshot is confirmed", func() bool { return !svc.Status().Stale })
+		donatest.Until(t, "the snapshot is confirmed", func() bool { return !svc.Status().Stale })
 		expect("host is back", normal, "v2")
 	}
 }
@@ -252,13 +252,13 @@ func TestLastResortFollowsTheHostAndTheCache(t *testing.T) {
 	}
 	h = startHostAt(t, h.address)
 	h.publish(s) // as an unchanged frame without a last resort, which is what an older host sends
-	until(t, "the last resort is gone", func() bool { return !serves() })
+	donatest.Until(t, "the last resort is gone", func() bool { return !serves() })
 	h.publish(s)
-	until(t, "the last resort is back", serves)
+	donatest.Until(t, "the last resort is back", serves)
 
 	h.mu.Lock()
 	h.watchErr = status.Error(codes.PermissionDenied, "not shared")
 	h.mu.Unlock()
 	h.cutStreams()
-	until(t, "a denied caller has no last resort", func() bool { return !serves() })
+	donatest.Until(t, "a denied caller has no last resort", func() bool { return !serves() })
 }

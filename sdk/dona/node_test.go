@@ -23,6 +23,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
@@ -336,21 +337,21 @@ func TestNodeClient(t *testing.T) {
 			return false
 		}
 	}
-	until(t, "version 1 is applied", applied(1, ""))
+	donatest.Until(t, "version 1 is applied", applied(1, ""))
 	second := proto.CloneOf(first)
 	second.Version, second.Weights = 2, nil
 	delta := &donav1.ConfigSnapshot{Service: "checkout", Version: 2, BaseVersion: 1, Form: donav1.ConfigSnapshot_FORM_DELTA,
 		Replaced: []donav1.ConfigSnapshot_Section{donav1.ConfigSnapshot_SECTION_WEIGHTS}, Checksum: sealed(second).Checksum}
 	h.push(second, delta)
-	until(t, "version 2 is applied", applied(2, ""))
+	donatest.Until(t, "version 2 is applied", applied(2, ""))
 	third := proto.CloneOf(second)
 	third.Version = 3
 	third.Endpoints = third.Endpoints[:1]
 	damaged := &donav1.ConfigSnapshot{Service: "checkout", Version: 3, BaseVersion: 2, Form: donav1.ConfigSnapshot_FORM_DELTA, Checksum: sealed(third).Checksum}
 	h.push(third, damaged)
-	until(t, "the damaged delta is reported", applied(3, "checksum"))
-	until(t, "version 3 is applied from a full frame", applied(3, ""))
-	until(t, "calls and exposures are reported under the id of the watches, in sequence", func() bool {
+	donatest.Until(t, "the damaged delta is reported", applied(3, "checksum"))
+	donatest.Until(t, "version 3 is applied from a full frame", applied(3, ""))
+	donatest.Until(t, "calls and exposures are reported under the id of the watches, in sequence", func() bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		calls, exposures := 0, 0

@@ -11,6 +11,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 var own = dona.OwnEndpoint{Service: "checkout", ID: "a", Address: "10.0.0.1:80", Variant: "v1", Region: "eu", Zone: "eu-1",
@@ -51,17 +52,17 @@ func TestRegistration(t *testing.T) {
 		t.Errorf("lease %q, problem %v", r.LeaseID(), r.Problem())
 	}
 	// The host accepts before it notes what it was sent.
-	until(t, "the first message is noted", func() bool { return look(h, func() bool { return len(h.beats["a"]) > 0 }) })
+	donatest.Until(t, "the first message is noted", func() bool { return look(h, func() bool { return len(h.beats["a"]) > 0 }) })
 	first := look(h, func() *donav1.EndpointHeartbeat { return h.beats["a"][0] })
 	if first.Service != "checkout" || first.Address != own.Address || first.Variant != "v1" || first.Region != "eu" || first.Zone != "eu-1" ||
 		first.Capacity != 50 || first.Labels["commit"] != "abc" || first.Sequence != 1 {
 		t.Errorf("registered %v", first)
 	}
 	r.SetLoad(0.75, 12)
-	until(t, "a beat carries the load", func() bool { b := h.last("a"); return b.Utilization == 0.75 && b.InFlight == 12 })
+	donatest.Until(t, "a beat carries the load", func() bool { b := h.last("a"); return b.Utilization == 0.75 && b.InFlight == 12 })
 	r.Drain()
-	until(t, "a beat says draining", func() bool { return h.last("a").Draining })
-	until(t, "beats go on and count up", func() bool {
+	donatest.Until(t, "a beat says draining", func() bool { return h.last("a").Draining })
+	donatest.Until(t, "beats go on and count up", func() bool {
 		return look(h, func() bool {
 			for i, b := range h.beats["a"] {
 				if b.Sequence != uint64(i+1) {
@@ -85,10 +86,10 @@ func TestRegistrationComesBack(t *testing.T) {
 	r := register(t, c, own)
 	accepted(t, r)
 	r.Drain()
-	until(t, "it drains", func() bool { return h.last("a").Draining })
+	donatest.Until(t, "it drains", func() bool { return h.last("a").Draining })
 	n := look(h, func() int { return len(h.beats["a"]) })
 	h.cutStreams()
-	until(t, "it registers again, draining still", func() bool {
+	donatest.Until(t, "it registers again, draining still", func() bool {
 		return look(h, func() bool {
 			for _, b := range h.beats["a"][n:] {
 				if b.Sequence == 1 {
@@ -98,7 +99,7 @@ func TestRegistrationComesBack(t *testing.T) {
 			return false
 		})
 	})
-	until(t, "the problem is over", func() bool { return r.Problem() == nil })
+	donatest.Until(t, "the problem is over", func() bool { return r.Problem() == nil })
 	if err := c.Close(); err != nil {
 		t.Errorf("Close of the client: %v", err)
 	}
@@ -120,7 +121,7 @@ func TestRegistrationWaitsForAHost(t *testing.T) {
 	h := startHost(t)
 	h.stop()
 	r := register(t, dial(t, h.address), own)
-	until(t, "the reason is known", func() bool { return r.Problem() != nil })
+	donatest.Until(t, "the reason is known", func() bool { return r.Problem() != nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := r.Wait(ctx); err == nil || !strings.Contains(err.Error(), h.address) {
@@ -135,7 +136,7 @@ func TestRegistrationOnTheOtherHost(t *testing.T) {
 	r := register(t, dial(t, one.address+","+two.address), own)
 	accepted(t, r)
 	one.stop()
-	until(t, "the other host has it", func() bool { return two.last("a").EndpointId == "a" })
+	donatest.Until(t, "the other host has it", func() bool { return two.last("a").EndpointId == "a" })
 }
 
 func TestEndpointsThatAreDescribedWrongly(t *testing.T) {
@@ -163,7 +164,7 @@ func TestFailureAndRecoveryAreBothReported(t *testing.T) {
 	accepted(t, r)
 	r.SetFailed(true)
 	r.SetFailed(false)
-	until(t, "the recovery is reported", func() bool { return h.last("a").Sequence >= 3 })
+	donatest.Until(t, "the recovery is reported", func() bool { return h.last("a").Sequence >= 3 })
 	beats := look(h, func() []*donav1.EndpointHeartbeat { return h.beats["a"] })
 	for i, b := range beats {
 		if want := i == 1; b.Failed != want || b.Draining != want {
@@ -197,10 +198,10 @@ func TestCloseWhileDisconnectedReleasesTheLease(t *testing.T) {
 	h := startHost(t)
 	c := dial(t, h.address, dona.WithRandom(func() float64 { return 0.99 }))
 	r := register(t, c, own)
-	until(t, "it is registered", func() bool { return h.last("a").Sequence > 1 })
+	donatest.Until(t, "it is registered", func() bool { return h.last("a").Sequence > 1 })
 	instance := h.last("a").InstanceId
 	h.cutStreams()
-	until(t, "it is disconnected", func() bool { return r.Problem() != nil })
+	donatest.Until(t, "it is disconnected", func() bool { return r.Problem() != nil })
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}

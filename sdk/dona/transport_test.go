@@ -12,6 +12,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // httpServer answers with its name, the request's host and its body.
@@ -94,7 +95,7 @@ func TestTransport(t *testing.T) {
 		}
 	}
 	codes := map[string]uint32{}
-	until(t, "all outcomes are reported", func() bool {
+	donatest.Until(t, "all outcomes are reported", func() bool {
 		clear(codes)
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestPickAndDone(t *testing.T) {
@@ -31,7 +32,7 @@ func TestPickAndDone(t *testing.T) {
 	}
 	p.Done(dona.Outcome{Success: true, Latency: 12 * time.Millisecond, Code: "200"})
 	p.Done(dona.Outcome{Success: false})
-	until(t, "the outcome is reported once", func() bool {
+	donatest.Until(t, "the outcome is reported once", func() bool {
 		return look(h, func() bool {
 			var calls []*donav1.CallOutcome
 			for _, b := range h.batches {
@@ -46,7 +47,7 @@ func TestNoDataBeforeAHostAnswers(t *testing.T) {
 	h := startHost(t)
 	h.stop()
 	svc := dial(t, h.address).Service("checkout")
-	until(t, "the reason is known", func() bool { return svc.Status().Problem != nil })
+	donatest.Until(t, "the reason is known", func() bool { return svc.Status().Problem != nil })
 	if _, err := svc.Pick(t.Context(), dona.Request{}); !errors.Is(err, dona.ErrNoData) || !strings.Contains(err.Error(), h.address) {
 		t.Errorf("got %v, want no data and the host named", err)
 	}
@@ -67,7 +68,7 @@ func TestDecisionsGoOnStaleAndRecover(t *testing.T) {
 	svc := c.Service("checkout")
 	ready(t, svc)
 	h.stop()
-	until(t, "the snapshot is stale", func() bool { return svc.Status().Stale })
+	donatest.Until(t, "the snapshot is stale", func() bool { return svc.Status().Stale })
 	before, err := svc.Pick(t.Context(), dona.Request{Unit: "user-2"})
 	if err != nil || !before.Decision.Stale || before.Decision.Variant != "v2" {
 		t.Fatalf("stale pick: %+v, %v", before.Decision, err)
@@ -76,7 +77,7 @@ func TestDecisionsGoOnStaleAndRecover(t *testing.T) {
 
 	again := startHostAt(t, h.address)
 	again.publish(checkout(7))
-	until(t, "a host confirms it", func() bool { return !svc.Status().Stale })
+	donatest.Until(t, "a host confirms it", func() bool { return !svc.Status().Stale })
 	if w := look(again, func() *donav1.WatchConfigRequest { return again.watches[0] }); w.LastVersion != 7 || len(w.LastChecksum) != 32 {
 		t.Errorf("the watch came back with version %d, checksum %x", w.LastVersion, w.LastChecksum)
 	}
@@ -84,7 +85,7 @@ func TestDecisionsGoOnStaleAndRecover(t *testing.T) {
 	next := checkout(9)
 	next.Flags[0].RolloutPercent = 50
 	again.publish(next)
-	until(t, "the change is applied", func() bool { return svc.Status().Version == 9 })
+	donatest.Until(t, "the change is applied", func() bool { return svc.Status().Version == 9 })
 	after, err := svc.Pick(t.Context(), dona.Request{Unit: "user-2"})
 	if err != nil || after.Decision.Variant != "v2" || after.Decision.Stale {
 		t.Errorf("after: %+v, %v", after.Decision, err)
@@ -103,7 +104,7 @@ func TestLowerVersionIsRefused(t *testing.T) {
 	behind := checkout(5)
 	behind.Endpoints = nil
 	h.publish(behind)
-	until(t, "the rejection is reported", func() bool { return rejected(h, 5, "lower than 7") })
+	donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, 5, "lower than 7") })
 	if st := svc.Status(); st.Version != 7 || st.Endpoints != 2 {
 		t.Errorf("went back to %+v", st)
 	}
@@ -111,7 +112,7 @@ func TestLowerVersionIsRefused(t *testing.T) {
 		t.Errorf("Pick: %v", err)
 	}
 	h.publish(checkout(8))
-	until(t, "it goes on with a higher one", func() bool { st := svc.Status(); return st.Version == 8 && !st.Stale })
+	donatest.Until(t, "it goes on with a higher one", func() bool { st := svc.Status(); return st.Version == 8 && !st.Stale })
 }
 
 func rejected(h *fakeHost, version uint64, reason string) bool {
@@ -137,15 +138,15 @@ func TestDamagedSnapshotIsRefusedAndAskedForAgain(t *testing.T) {
 	bad.Checksum = sum[:]
 	bad.Endpoints[0].Address = "10.6.6.6:80"
 	h.publishRaw(bad)
-	until(t, "the rejection is reported", func() bool { return rejected(h, 8, "checksum") })
+	donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, 8, "checksum") })
 	if st := svc.Status(); st.Version != 7 {
 		t.Errorf("applied %+v", st)
 	}
-	until(t, "a full snapshot is asked for", func() bool {
+	donatest.Until(t, "a full snapshot is asked for", func() bool {
 		return look(h, func() bool { w := h.watches[len(h.watches)-1]; return len(h.watches) > 1 && w.LastVersion == 0 })
 	})
 	h.publish(checkout(8))
-	until(t, "the good one is applied", func() bool { return svc.Status().Version == 8 })
+	donatest.Until(t, "the good one is applied", func() bool { return svc.Status().Version == 8 })
 }
 
 func TestUnusablePlanKeepsTheLastGoodOne(t *testing.T) {
@@ -156,12 +157,12 @@ func TestUnusablePlanKeepsTheLastGoodOne(t *testing.T) {
 	next := checkout(8)
 	next.Plan = &donav1.Plan{Strategy: "novel", Algorithm: 42}
 	h.publish(next)
-	until(t, "the rejection is reported", func() bool { return rejected(h, 8, `strategy "novel" has algorithm 42`) })
+	donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, 8, `strategy "novel" has algorithm 42`) })
 	if st := svc.Status(); st.Version != 7 || st.Problem == nil || st.Stale {
 		t.Errorf("got %+v", st)
 	}
 	h.publish(checkout(9))
-	until(t, "the next version is applied on the same stream", func() bool { st := svc.Status(); return st.Version == 9 && st.Problem == nil })
+	donatest.Until(t, "the next version is applied on the same stream", func() bool { st := svc.Status(); return st.Version == 9 && st.Problem == nil })
 	if n := look(h, func() int { return len(h.watches) }); n != 1 {
 		t.Errorf("%d watches, want 1", n)
 	}
@@ -186,7 +187,7 @@ func TestFramesThatAreRefused(t *testing.T) {
 			bad := checkout(8)
 			change(bad)
 			h.publish(bad)
-			until(t, "the rejection is reported", func() bool { return rejected(h, bad.Version, name) })
+			donatest.Until(t, "the rejection is reported", func() bool { return rejected(h, bad.Version, name) })
 			if st := svc.Status(); st.Version != 7 || st.Endpoints != 2 {
 				t.Errorf("applied %+v", st)
 			}
@@ -204,11 +205,11 @@ func TestFailOver(t *testing.T) {
 		t.Fatalf("began with %s", st.Host)
 	}
 	one.stop()
-	until(t, "the other host serves", func() bool { st := svc.Status(); return st.Host == two.address && !st.Stale })
+	donatest.Until(t, "the other host serves", func() bool { st := svc.Status(); return st.Host == two.address && !st.Stale })
 	// A host that is behind does not take the client back.
 	behind := checkout(3)
 	two.publish(behind)
-	until(t, "the older one is refused", func() bool { return rejected(two, 3, "lower than 7") })
+	donatest.Until(t, "the older one is refused", func() bool { return rejected(two, 3, "lower than 7") })
 	if v := svc.Status().Version; v != 7 {
 		t.Errorf("version %d", v)
 	}
@@ -221,7 +222,7 @@ func TestStartFromDisk(t *testing.T) {
 	c := dial(t, h.address, dona.WithCacheDir(dir))
 	ready(t, c.Service("checkout"))
 	file := filepath.Join(dir, "checkout")
-	until(t, "it is kept", func() bool { _, err := os.Stat(file); return err == nil })
+	donatest.Until(t, "it is kept", func() bool { _, err := os.Stat(file); return err == nil })
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +250,7 @@ func TestStartFromDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	svc = dial(t, h.address, dona.WithCacheDir(dir)).Service("checkout")
-	until(t, "the reason is known", func() bool { return svc.Status().Problem != nil })
+	donatest.Until(t, "the reason is known", func() bool { return svc.Status().Problem != nil })
 	if _, err := svc.Pick(t.Context(), dona.Request{}); !errors.Is(err, dona.ErrNoData) {
 		t.Errorf("from a damaged file: %v", err)
 	}
@@ -271,7 +272,7 @@ func TestSharedConnection(t *testing.T) {
 		t.Error(err)
 	}
 	h.publish(checkout(8))
-	until(t, "the other client goes on", func() bool { return b.Service("checkout").Status().Version == 8 })
+	donatest.Until(t, "the other client goes on", func() bool { return b.Service("checkout").Status().Version == 8 })
 	if err := a.Service("new").Ready(t.Context()); !errors.Is(err, dona.ErrClosed) {
 		t.Errorf("a closed client: %v", err)
 	}

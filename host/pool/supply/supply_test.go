@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
@@ -149,17 +150,12 @@ func (c *cluster) passwords(h *host) string {
 // until waits for what the loops bring about.
 func (c *cluster) until(what string, want string, get func() string) {
 	c.t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for {
-		got := get()
-		if got == want {
-			return
+	testwait.Eventually(c.t, func() error {
+		if got := get(); got != want {
+			return fmt.Errorf("%s: %q, want %q", what, got, want)
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("%s: %q, want %q", what, got, want)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 const document = `

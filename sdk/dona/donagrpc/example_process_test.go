@@ -20,7 +20,7 @@ func TestExampleProcess(t *testing.T) {
 	}
 	h := donatest.Start(t)
 	name := filepath.Join(t.TempDir(), "grpc-service")
-	if out, err := exec.Command("go", "build", "-o", name, "github.com/dodona-project/dodona/examples/grpc-service").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "run", "-exec=cp", "github.com/dodona-project/dodona/examples/grpc-service", name).CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	serve := func(variant string) (leave func()) {

@@ -29,6 +29,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
@@ -41,15 +42,6 @@ func fatal(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waited a minute for %s", what)
-		}
 	}
 }
 
@@ -225,14 +217,14 @@ func TestHostAway(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	until(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
-	until(t, "the reason to be told", func() bool {
+	donatest.Until(t, "the SVID to end", func() bool { _, err := r.GetX509SVID(); return err != nil })
+	donatest.Until(t, "the reason to be told", func() bool {
 		_, err := r.GetX509SVID()
 		return strings.Contains(err.Error(), "expired at") && strings.Contains(err.Error(), "could not be renewed: ")
 	})
 	h.comeBack()
 	back := time.Now()
-	until(t, "another SVID", func() bool { _, err := r.GetX509SVID(); return err == nil })
+	donatest.Until(t, "another SVID", func() bool { _, err := r.GetX509SVID(); return err == nil })
 	t.Logf("it was back %s after the host", time.Since(back).Round(time.Millisecond))
 	if h.count("token") != 2 {
 		t.Errorf("issued: %v", h.issued)
@@ -248,7 +240,7 @@ func TestShortAbsence(t *testing.T) {
 	h.mu.Lock()
 	h.deaf = true
 	h.mu.Unlock()
-	until(t, "half of its life", func() bool { return time.Until(s.Expires()) < 2*time.Second })
+	donatest.Until(t, "half of its life", func() bool { return time.Until(s.Expires()) < 2*time.Second })
 	valid(t, r)
 	h.mu.Lock()
 	h.deaf = false
@@ -360,7 +352,7 @@ func TestHalfWritten(t *testing.T) {
 		t.Fatal("nothing was said of a key that is another certificate's")
 	}
 	fatal(t, identity.Save(dir, two))
-	until(t, "the whole pair", func() bool { return serial() == two.X509.Certificates[0].SerialNumber.String() })
+	donatest.Until(t, "the whole pair", func() bool { return serial() == two.X509.Certificates[0].SerialNumber.String() })
 }
 
 // TestPeers: the other side has to be a host of the own trust domain.

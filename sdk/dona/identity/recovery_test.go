@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
@@ -23,7 +24,7 @@ func TestFrozenHostDoesNotBlockRenewal(t *testing.T) {
 	r := rotating(t, identity.Config{Hosts: frozen.Addr().String() + "," + h.hosts, Bootstrap: frozen.Addr().String() + "," + h.first, Token: good})
 	first, _ := r.Current()
 	// The frozen host would use up the whole timeout of each attempt.
-	until(t, "a renewal", func() bool { s, _ := r.Current(); return s != first })
+	donatest.Until(t, "a renewal", func() bool { s, _ := r.Current(); return s != first })
 }
 
 func TestFailedSaveKeepsBothIdentities(t *testing.T) {
@@ -47,7 +48,7 @@ func TestFailedSaveKeepsBothIdentities(t *testing.T) {
 	before := onDisk()
 
 	r := rotating(t, identity.Config{Hosts: h.hosts, Bootstrap: h.first, Token: good, Dir: dir})
-	until(t, "a valid SVID after the first has expired", func() bool {
+	donatest.Until(t, "a valid SVID after the first has expired", func() bool {
 		_, err := r.GetX509SVID()
 		return err == nil && time.Now().After(first.Expires())
 	})
@@ -56,7 +57,7 @@ func TestFailedSaveKeepsBothIdentities(t *testing.T) {
 	}
 	h.leave() // so only a retry can save it
 	fatal(t, os.Remove(obstacle))
-	until(t, "the save", func() bool {
+	donatest.Until(t, "the save", func() bool {
 		s, _ := r.Current()
 		return onDisk() == s.X509.Certificates[0].SerialNumber.String()
 	})
