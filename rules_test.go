@@ -133,9 +133,48 @@ func TestWalls(t *testing.T) {
 	}
 }
 
-func TestCLIDoesNotLinkRedis(t *testing.T) {
-	if strings.Contains(output(t, "go", "list", "-deps", "./cmd/dona"), "github.com/redis/") {
-		t.Error("dona depends on the Redis client, which adds megabytes to every proxy and registered application")
+// importers lists the only packages whose non-test files may import a package. Both are
+// regular expressions for a whole directory name. The compiler already rejects imports in
+// the other direction, as cycles.
+var importers = []struct{ of, are, why string }{
+	{`cmd/dona/internal/\w+cmd`, `cmd/dona/internal/cli`, "command groups are independent; shared code belongs in cliapp"},
+	{`cmd/dona/internal/cliapp`, `cmd/dona/internal/(cli|\w+cmd|archivereport|workload)`, "only commands know about flags and exit codes"},
+	{`host`, `cmd/dona-host|examples/.+`, "package host only connects the components"},
+	{`host/internal/(auditjobs|hostidentity|httpserver|memusage|pluginadapter|pluginadmin|servicejobs)`, `host`, "package host connects its parts"},
+	{`host/internal/(hoststore|loop)`, `host|host/internal/(auditjobs|host\w+|httpserver|pluginadmin|servicejobs)`, "a component gets a store.Store and has a Run method"},
+	{`cmd/internal/systest(/.+)?`, `cmd/internal/systest/.+`, "it is for tests"},
+	{`host/internal/testwait`, ``, "it is for tests"},
+}
+
+func TestImporters(t *testing.T) {
+	all := packages(t)
+	for _, rule := range importers {
+		of, are := regexp.MustCompile("^"+module+"/("+rule.of+")$"), regexp.MustCompile("^("+rule.are+")$")
+		used := false
+		for dir, p := range all {
+			for imported, files := range p.imports {
+				if !of.MatchString(imported) {
+					continue
+				}
+				used = true
+				for _, file := range files {
+					if !are.MatchString(dir) && !strings.HasSuffix(file, "_test.go") {
+						t.Errorf("%s imports %s: %s", file, imported, rule.why)
+					}
+				}
+			}
+		}
+		if !used {
+			t.Errorf("nothing imports %s; update or remove its rule", rule.of)
+		}
+	}
+}
+
+func TestOnlyTheHostLinksRedis(t *testing.T) {
+	for _, program := range []string{"dona", "proxy-gateway", "proxy-checker"} {
+		if strings.Contains(output(t, "go", "list", "-deps", "./cmd/"+program), "github.com/redis/") {
+			t.Errorf("%s depends on the Redis client, which adds megabytes to it", program)
+		}
 	}
 }
 
