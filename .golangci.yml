@@ -1,6 +1,7 @@
 version: "2"
 run:
   timeout: 15m
+  build-tags: [compat, faults]
 linters:
   default: none
   enable:
@@ -13,6 +14,8 @@ linters:
     - unused
     - ineffassign
   settings:
+    errcheck: # make lint runs it separately, on new lines only
+      exclude-functions: [fmt.Fprint, fmt.Fprintf, fmt.Fprintln]
     staticcheck:
       checks:
         - all
@@ -24,3 +27,9 @@ linters:
     generated: strict
     paths:
       - proto
+    rules:
+      - linters: [errcheck]
+        text: Close. is not checked
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0

@@ -26,26 +26,24 @@ KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
-# The race detector is CPU-bound, and injected outages must not outlast real leases.
+test-long: CONCURRENCY := -p 5 -parallel 6
+
+# The race detector is CPU-bound.
 race race-quick: CONCURRENCY := -parallel 3
-faults: CONCURRENCY :=
 
-# Packages whose tests all build and start programs. make test leaves them out.
-LONG_PKGS := ./cmd/dona-host ./examples/egress ./examples/plugins
+# Packages whose tests all build and start programs. make test leaves them out, and so
+# does make race, because the race detector does not see separately built programs.
+SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/*_test.go)))) \
+  ./examples/egress ./examples/plugins ./cmd/dona/internal/scaffold
 
-# Packages with files under the faults build tag.
-FAULT_PKGS := ./cmd/dona-host/... ./cmd/proxy-checker/... ./host/store/... ./host/audit/... \
-  ./host/rollout/... ./host/delivery/... ./host/pool/... ./plugins/... ./builtin/... \
-  ./cmd/dona/internal/scaffold ./examples/plugins ./examples/egress
+# go test starts packages in this order, and the slowest should not be last.
+ALL_PKGS := $(SYSTEM_PKGS) ./builtin ./plugins ./host/pool ./host/store/redis ./...
 
 # Packages that share state between goroutines on the request and storage paths.
 RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
   ./host/store/{embedded,redis} ./plugins ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
   ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{proxy,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
-
-# Packages that test separately built programs, which the race detector does not see.
-PROGRAM_PKGS := $(LONG_PKGS) ./cmd/internal/systest/soak ./cmd/internal/systest/cli ./cmd/dona/internal/scaffold
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
@@ -78,12 +76,17 @@ egress: build ## run the egress demo: proxied requests while processes are kille
 .PHONY: test
 test: ## run the quick tests; requires only Go and make
 	@.ci/install $(SERVERS) || true
-	@.ci/test $@ -short -timeout 20m $(TESTFLAGS) $(call except,$(LONG_PKGS))
-	@echo 'Packages left to make test-long: $(LONG_PKGS)'
+	@.ci/test $@ -short -timeout 20m $(TESTFLAGS) $(call except,$(SYSTEM_PKGS))
+	@echo 'The system tests are left to make test-long.'
 
 .PHONY: test-long
-test-long: tools ## run the quick and the long tests; PKGS selects packages
-	@.ci/test $@ -timeout 30m $(TESTFLAGS) $(or $(PKGS),./...)
+test-long: tools ## run the quick, long and fault injection tests; accepts PKGS, REPEAT=1 and REMAINING=1
+ifdef REMAINING
+	@packages=$$(.ci/remaining $(or $(PKGS),$(ALL_PKGS))); \
+	  TEST_PASSED='$(CURDIR)/$(CACHE)/passed.txt' .ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $$packages
+else
+	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(ALL_PKGS))
+endif
 
 .PHONY: test-kubernetes
 test-kubernetes: ## test dona-kube and the Helm chart against a real API server
@@ -92,15 +95,14 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
-	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(call except,./proto/... $(PROGRAM_PKGS)))
+	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)))
 
 .PHONY: race-quick
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(RACE_PKGS)
 
 .PHONY: faults
-faults: tools ## run the fault injection tests; REPEAT=1 runs more rounds
-	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(FAULT_PKGS)
+faults: test-long ## alias for test-long
 
 .PHONY: soak
 soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL and COMMIT
@@ -108,7 +110,7 @@ soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL 
 	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),5)
 
 .PHONY: compat
-compat: ## check the API, stored data and clients against the last release
+compat: ## check the API, stored data and clients against every release
 	@.ci/install redis-server || true
 	@.ci/compat
 
@@ -118,13 +120,6 @@ test-dist: ## install and run the packages and the image; requires root on Debia
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
 	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
-
-# Fills the build cache for race-quick, test-kubernetes and test-dist.
-.PHONY: precompile
-precompile:
-	$(GO) list -p 1 -race -export -test $(RACE_PKGS) >/dev/null
-	$(GO) -C cmd/dona-kube list -p 1 -export -test ./... >/dev/null
-	$(GO) -C .ci/dist list -p 1 -export -test ./... >/dev/null
 
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
@@ -139,14 +134,14 @@ fuzz-short: ## run each fuzz target for 20 seconds
 	  done; done
 
 .PHONY: bench
-bench: ## run the benchmarks and update docs/performance.md; JOB=NAME runs one, with options in ARGS
+bench: ## run the benchmarks and update docs/benchmarks.md; JOB=NAME runs one, with options in ARGS
 	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,redis-sentinel nginx wrk)
-	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/performance.md $(ARGS)
+	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/benchmarks.md $(ARGS)
 
 .PHONY: bench-gateway
 bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
 	@.ci/install haproxy squid
-	cd examples/bench && $(GO) run . -job gateway -write ../../docs/performance.md
+	cd examples/bench && $(GO) run . -job gateway -write ../../docs/benchmarks.md
 
 .PHONY: bench-kubernetes
 bench-kubernetes: ## benchmark dona-kube with 500 and 5,000 pods
@@ -158,16 +153,19 @@ cover: tools ## report test coverage by package
 	@.ci/test $@ -timeout 30m -coverprofile=$(CACHE)/cover.out $(TESTFLAGS) $(call except,./proto/...)
 	$(GO) tool cover -func=$(CACHE)/cover.out | tail -1
 
+# errcheck applies to the lines that were added or changed after this commit.
+ERRCHECK_SINCE := 97fc0726270bc3f5eb94086b25cf68e7b26ab569
+
 .PHONY: lint
-lint: ## run gofmt, go vet, the linters in .golangci.yml, flake8 and mypy
+lint: ## run gofmt, go vet, the linters in .golangci.yml, errcheck, flake8 and mypy
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py')
 	$(GO) -C examples/bench vet ./...
-	lint=$$($(TOOL) -n golangci-lint) && cd .ci/dist && "$$lint" run ./...
-	$(TOOL) golangci-lint run --build-tags compat ./...
-	lint=$$($(TOOL) -n golangci-lint) && cd cmd/dona-kube && "$$lint" run ./...
+	lint=$$($(TOOL) -n golangci-lint); for module in . cmd/dona-kube .ci/dist; do \
+	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \
+	done
 
 TYPECHECK = $(GO) -C .ci/tools run ./typecheck '$(CURDIR)'
 
