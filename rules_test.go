@@ -142,6 +142,8 @@ var importers = []struct{ of, are, why string }{
 	{`host`, `cmd/dona-host|examples/.+`, "package host only connects the components"},
 	{`host/internal/(auditjobs|hostidentity|httpserver|memusage|pluginadapter|pluginadmin|servicejobs)`, `host`, "package host connects its parts"},
 	{`host/internal/(hoststore|loop)`, `host|host/internal/(auditjobs|host\w+|httpserver|pluginadmin|servicejobs)`, "a component gets a store.Store and has a Run method"},
+	{`host/internal/httpapi`, `host/api`, "only package api registers handlers"},
+	{`host/internal/(admission|authz|rpcstatus)`, `host/api|host/internal/(admission|httpapi)`, "calls are admitted once, and components get only an actor's name"},
 	{`cmd/internal/systest(/.+)?`, `cmd/internal/systest/.+`, "it is for tests"},
 	{`host/internal/testwait`, ``, "it is for tests"},
 }
