@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http/httptest"
+	"os"
 	"syscall"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -56,7 +57,7 @@ func ExampleProbe() {
 			return &pluginv1.CheckReply{Result: controlplanev1.HealthObservation_RESULT_SUCCESS}, conn.Close()
 		case errors.Is(err, syscall.ECONNREFUSED):
 			return &pluginv1.CheckReply{Result: failure, ErrorClass: controlplanev1.ErrorClass_ERROR_CLASS_REFUSED}, nil
-		case ctx.Err() != nil:
+		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
 			return &pluginv1.CheckReply{Result: failure, ErrorClass: controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT}, nil
 		}
 		return nil, err // the endpoint may not be at fault: INCONCLUSIVE
