@@ -14,7 +14,6 @@ import (
 
 	of "github.com/open-feature/go-sdk/openfeature"
 
-	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
 )
 
@@ -74,7 +73,7 @@ func TestOFREPSurvivesStoreOutage(t *testing.T) {
 	s.sh("dona-host init cluster")
 	s.setenv("DONA_IDENTITY=cluster/admin/operator", "DONA_STORE=redis://"+redis.Address)
 	s.startHost("--config cluster/dona.yaml")
-	systest.Eventually(t, func() error { return s.command(ofrepSetup).Run() })
+	s.retry(ofrepSetup)
 	const evaluate = ofrepFlags + "/dark" + ofrepSwiss
 	s.untilPrinted("TARGETING_MATCH", evaluate)
 	redis.Signal(syscall.SIGSTOP)
