@@ -1,10 +1,11 @@
-// Command first is a plugin frozen at protocol version 1. The tests of package external run it
-// to check that hosts still support that version. Never change its behaviour or wire.binpb,
-// which holds the protocol's descriptors. It uses the current go-plugin and gRPC, but neither
-// the SDK nor generated code.
+// Command first is a plugin of the first wire version, frozen: wire.binpb beside it are
+// the messages and services as they were then, the handshake and the answers are
+// written down here, and nothing of the SDK or of the generated code is used. Hosts
+// have to go on understanding it: neither file is changed, whatever becomes of the
+// wire. (As built with the go-plugin and gRPC of today; those promise their own.)
 //
-// It reads its name and version from the last line of its executable. With "protocol=N" there,
-// it announces another protocol version.
+// As the tests' other plugin it finds its name and version in the last line of its
+// file. "protocol=N" there has it claim another wire version.
 package main
 
 import (
