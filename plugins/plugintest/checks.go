@@ -314,7 +314,9 @@ func checkDrain(ctx context.Context, r *run) error {
 			return broke("return from Drain once in-flight calls finish or its deadline expires", "Drain returned while %d calls were in flight", n-i)
 		}
 	}
-	err = c.send(shortly(ctx), c.inputs()[0].req)
+	late, cancel := context.WithTimeout(ctx, callWait)
+	defer cancel()
+	err = c.send(late, c.inputs()[0].req)
 	if status.Code(err) != codes.Unavailable {
 		return broke("reject calls with UNAVAILABLE after Drain so that the host can retry elsewhere", "a call after Drain returned %v", orNil(err))
 	}
