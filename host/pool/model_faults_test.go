@@ -10,14 +10,22 @@ import (
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
 
-// The whole of both model tests; one seed is named with -seed and -seeds 1.
-func init() { *modelSeeds, *redisSeeds = 1000, 200 }
+func init() { *redisSeeds = 200 }
+
+// TestModelManySeeds continues TestModel up to seed 1,000. To run one seed, use
+// -run 'TestModel$' -seed N -seeds 1.
+func TestModelManySeeds(t *testing.T) {
+	t.Parallel()
+	for seed := *modelFirst + uint64(*modelSeeds); seed <= 1000; seed++ {
+		runModel(t, seed, map[string]int{})
+	}
+}
 
 // TestExtractorsFailOver is TestExtractorsOverRedis while the master of a group is killed
 // and Sentinels make a replica the master: nothing is given twice, and whoever asks again
 // with the same key has the same answer.
 func TestExtractorsFailOver(t *testing.T) {
-	g := redistest.StartGroup(t, 2, time.Second, redistest.Safe...)
+	g := redistest.StartGroup(t, 2, 2*time.Second, redistest.Safe...)
 	one, two := openAt(t, g.URL(), "pool", "one"), openAt(t, g.URL(), "pool", "two")
 	w := worldOver(t, one, newClock())
 	w.add("dc", 50)
