@@ -26,13 +26,13 @@ KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
-test-long: CONCURRENCY := -p 5 -parallel 6
+# With many more system tests at once, injected outages outlast real leases.
+test-long: CONCURRENCY := -p 3 -parallel 4
 
 # The race detector is CPU-bound.
-race race-quick: CONCURRENCY := -parallel 3
+race race-quick: CONCURRENCY := -p 3 -parallel 3
 
-# Packages whose tests all build and start programs. make test leaves them out, and so
-# does make race, because the race detector does not see separately built programs.
+# Packages whose tests all build and start programs. make test leaves them out.
 SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/*_test.go)))) \
   ./examples/egress ./examples/plugins ./cmd/dona/internal/scaffold
 
@@ -95,7 +95,8 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
-	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)))
+	@GORACE='atexit_sleep_ms=10 halt_on_error=1' .ci/test $@ -race -timeout 30m $(TESTFLAGS) \
+	  $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)) ./cmd/internal/systest/{checker,gateway})
 
 .PHONY: race-quick
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler

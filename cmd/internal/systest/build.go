@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -50,7 +52,7 @@ func buildOnce(t testing.TB, pattern string) string {
 }
 
 // build links the programs that are out of date into .cache/systest, with the
-// faults tag if the test has it.
+// faults tag and the race detector if the test has them.
 func build(pattern string) (string, error) {
 	list := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module)
 	list.Dir = packageDir
@@ -61,6 +63,10 @@ func build(pattern string) (string, error) {
 	root, tags, variant := strings.TrimSpace(string(out)), "", "default"
 	if Faults {
 		tags, variant = "faults", "faults"
+	}
+	race := "-race=false"
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		race, variant = "-race", variant+"-race"
 	}
 	dir := filepath.Join(root, ".cache/systest", variant, strings.TrimSuffix(pattern, "/..."))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -74,7 +80,8 @@ func build(pattern string) (string, error) {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
 		return "", err
 	}
-	cmd := exec.Command("go", "build", "-tags="+tags, "-ldflags=-s -w", "-o", dir+"/", "./"+pattern)
+	// Version control data would relink the programs whenever any file changes.
+	cmd := exec.Command("go", "build", "-tags="+tags, race, "-buildvcs=false", "-ldflags=-s -w", "-o", dir+"/", "./"+pattern)
 	// With its work directory on the same file system, go build replaces a program
 	// by renaming, so a concurrent run never finds it missing or half written.
 	cmd.Dir, cmd.Env = root, append(os.Environ(), "GOTMPDIR="+filepath.Join(root, ".cache/systest"))

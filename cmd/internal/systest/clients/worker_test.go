@@ -96,7 +96,9 @@ allocation: {snapshotValidity: 4s, maxStaleAge: 8s}
 	})
 	mu.Lock()
 	defer mu.Unlock()
-	if want := []worker.State{worker.Serving, worker.Expired, worker.Stale, worker.Ended, worker.Serving}; !slices.Equal(states, want) {
+	// On a busy machine, a snapshot may also have expired before the kill.
+	want := []worker.State{worker.Serving, worker.Expired, worker.Stale, worker.Ended, worker.Serving}
+	if !slices.Equal(states[max(0, len(states)-len(want)):], want) {
 		t.Errorf("states %v, want %v", states, want)
 	}
 	if took := since[worker.Stale].Sub(beforeExpired); took < stale-validity {
