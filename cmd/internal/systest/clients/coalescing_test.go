@@ -68,7 +68,7 @@ func TestFlappingService(t *testing.T) {
 	})
 
 	begin, frames0 := time.Now(), frames.Load()
-	var changes atomic.Int64
+	var changes, pauses atomic.Int64
 	var flap sync.WaitGroup
 	flapping, stop := context.WithCancel(ctx)
 	defer flap.Wait()
@@ -87,12 +87,16 @@ func TestFlappingService(t *testing.T) {
 	}
 	flap.Go(func() {
 		for n := uint32(0); flapping.Err() == nil; n++ {
+			began := time.Now()
 			if err := set("web", 1+n%99); err != nil { // 0 is a kill switch, which is never coalesced
 				t.Errorf("a flag: %v", err)
 				return
 			}
 			changes.Add(1)
 			_ = delay.Sleep(ctx, 25*time.Millisecond)
+			if time.Since(began) > 400*time.Millisecond {
+				pauses.Add(1)
+			}
 		}
 	})
 	// Each change of the calm service must arrive while the other is still flapping.
@@ -106,9 +110,10 @@ func TestFlappingService(t *testing.T) {
 	flap.Wait()
 	took, sent := time.Since(begin), frames.Load()-frames0
 	t.Logf("%d changes in %v: %d frames, %d of all were deltas", changes.Load(), took.Round(time.Millisecond), sent, deltas.Load())
-	// A busy machine can only lengthen the coalescing windows.
-	if most := int64(30 * took.Seconds() / 10); sent > most {
-		t.Errorf("%d frames in %v, want at most %d", sent, took, most)
+	// If a busy machine pauses the changes for the longest window, 450 ms, the host starts
+	// again with five shorter windows and up to four early frames.
+	if most := int64(3*took.Seconds()) + 9*pauses.Load(); sent > most {
+		t.Errorf("%d frames in %v with %d pauses, want at most %d", sent, took, pauses.Load(), most)
 	}
 	// Clients receive the final state.
 	status, err := api.GetStatus(ctx, &donav1.GetStatusRequest{Service: "web"})
