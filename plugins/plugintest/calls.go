@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -244,23 +245,18 @@ func (c *caller) send(ctx context.Context, req proto.Message) error {
 	return fmt.Errorf("unsupported request type %T", req)
 }
 
-// many makes n calls, at most as many at once as the plugin takes, and returns the
-// first error.
+// many makes n calls, at most atOnce concurrently, and returns the first error.
 func (c *caller) many(ctx context.Context, n, atOnce int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var calls sync.WaitGroup
-	turn := make(chan struct{}, atOnce)
-	for i := range n {
+	var started atomic.Int64
+	for range atOnce {
 		calls.Go(func() {
-			select {
-			case turn <- struct{}{}:
-				defer func() { <-turn }()
-			case <-ctx.Done():
-				return
-			}
-			if err := c.call(ctx); err != nil && ctx.Err() == nil {
-				cancel(fmt.Errorf("call %d of %d: %w", i+1, n, err))
+			for i := started.Add(1); i <= int64(n) && ctx.Err() == nil; i = started.Add(1) {
+				if err := c.call(ctx); err != nil && ctx.Err() == nil {
+					cancel(fmt.Errorf("call %d of %d: %w", i, n, err))
+				}
 			}
 		})
 	}
