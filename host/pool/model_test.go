@@ -90,6 +90,31 @@ type model struct {
 	answers   map[string]*controlplanev1.ExtractResponse
 	seen      map[string]int
 	trace     []string
+
+	listed   map[string]*controlplanev1.ProxyStatus // the last result of currentProxies
+	listedAt storeState
+}
+
+type storeState struct {
+	revision uint64
+	now      time.Time
+}
+
+// currentProxies lists the proxies again if the store or the clock has changed. Many
+// steps change neither, and on Redis a listing takes several round trips.
+func (m *model) currentProxies() map[string]*controlplanev1.ProxyStatus {
+	var state storeState
+	m.must(m.store.View(m.ctx, func(tx store.ReadTx) error {
+		state = storeState{tx.Revision(), tx.Now()}
+		return nil
+	}))
+	if state.revision == 0 {
+		m.fail("the store reports no revision")
+	}
+	if state != m.listedAt {
+		m.listed, m.listedAt = m.proxies(), state
+	}
+	return m.listed
 }
 
 func newModel(t testing.TB, seed uint64, st store.Store, clk *clock) *model {
@@ -569,7 +594,7 @@ func (m *model) findState() {
 // check is what must hold after every step.
 func (m *model) check() {
 	m.t.Helper()
-	all := m.proxies()
+	all := m.currentProxies()
 	using := map[string]string{}
 	for _, g := range m.gateways {
 		for id, n := range g.uses {
