@@ -22,12 +22,9 @@ TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git guni
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
-# machine has cores.
+# machine has cores. With many more, injected outages outlast real leases.
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
-
-# With many more system tests at once, injected outages outlast real leases.
-test-long: CONCURRENCY := -p 3 -parallel 4
 
 # The race detector is CPU-bound.
 race race-quick: CONCURRENCY := -p 3 -parallel 3
@@ -36,8 +33,10 @@ race race-quick: CONCURRENCY := -p 3 -parallel 3
 SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/*_test.go)))) \
   ./examples/egress ./examples/plugins ./cmd/dona/internal/scaffold
 
-# go test starts packages in this order, and the slowest should not be last.
-ALL_PKGS := $(SYSTEM_PKGS) ./builtin ./plugins ./host/pool ./host/store/redis ./...
+# go test starts packages in this order: the slowest first, and those that mostly wait
+# between those that use the CPU.
+ALL_PKGS := ./cmd/internal/systest/{cli,twohosts} ./host/pool ./plugins ./builtin ./host/store/redis \
+  ./cmd/dona/internal/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request and storage paths.
 RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
