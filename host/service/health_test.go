@@ -56,12 +56,7 @@ func TestOut(t *testing.T) {
 	put("a", registered["a"]-1, true) // another registration's
 	live(2)
 	put("a", registered["a"], true)
-	live(1)
-	targets("a")
-	after := w.build(before)
-	if after.Config.Version <= before.Config.Version || after.Config.Endpoints[0].Id != "b" {
-		t.Errorf("after %v: %v", before.Config, after.Config)
-	}
+	// Check this before live, whose planner may publish another version.
 	w.view(func(tx store.ReadTx) error {
 		head, err := w.plane.Head(tx, "web")
 		if head.Removed != head.Version {
@@ -69,6 +64,12 @@ func TestOut(t *testing.T) {
 		}
 		return err
 	})
+	live(1)
+	targets("a")
+	after := w.build(before)
+	if after.Config.Version <= before.Config.Version || after.Config.Endpoints[0].Id != "b" {
+		t.Errorf("after %v: %v", before.Config, after.Config)
+	}
 
 	version := w.version()
 	w.register(beat("a", "v1", "eu")) // comes back unchanged, as after a restart
