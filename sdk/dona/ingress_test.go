@@ -298,9 +298,9 @@ func TestIngressRulesChange(t *testing.T) {
 	}
 	h.route(&donav1.Ingress{Service: "checkout", Host: "b", PathPrefix: "/"}, &donav1.Ingress{Service: "checkout", Host: "C", PathPrefix: "/"})
 	donatest.Until(t, "the new rules are in use", func() bool { return serves("b") && !serves("a") })
-	donatest.Until(t, "the wrong one is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), `"C"`) })
+	donatest.Until(t, "the invalid rule is reported", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), `"C"`) })
 	look(h, func() bool { h.statusErr = status.Error(codes.Unavailable, "the host is away"); return true })
-	donatest.Until(t, "the absence is told", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), "away") })
+	donatest.Until(t, "the outage is reported", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), "away") })
 	if !serves("b") {
 		t.Error("without a host the last rules are gone")
 	}
