@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strconv"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
 	"github.com/dodona-project/dodona/builtin/internal/command"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/shared/jsonpath"

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 // errNoSeries is the reading of an empty vector.

@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 // ask sends one instant query, at the server's own now, and returns the raw

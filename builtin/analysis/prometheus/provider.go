@@ -12,7 +12,7 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 // Config is what a query's config may hold; all of it is optional. Numerator

@@ -11,7 +11,7 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 // Name is the plugin's name.

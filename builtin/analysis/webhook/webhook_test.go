@@ -20,8 +20,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
-	"github.com/dodona-project/dodona/builtin/analysis/internal/fetch"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 func TestMain(m *testing.M) {

@@ -20,9 +20,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/builtin/internal/talk"
 	probe "github.com/dodona-project/dodona/builtin/probe/grpc"
-	"github.com/dodona-project/dodona/builtin/probe/internal/reach"
-	"github.com/dodona-project/dodona/builtin/probe/internal/talk"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )

@@ -20,9 +20,9 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/builtin/internal/talk"
 	probe "github.com/dodona-project/dodona/builtin/probe/http"
-	"github.com/dodona-project/dodona/builtin/probe/internal/reach"
-	"github.com/dodona-project/dodona/builtin/probe/internal/talk"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/dodona-project/dodona/builtin/probe/internal/reach"
-	"github.com/dodona-project/dodona/builtin/probe/internal/talk"
+	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/builtin/internal/talk"
 	"github.com/dodona-project/dodona/builtin/probe/proxy"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"

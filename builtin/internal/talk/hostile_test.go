@@ -18,10 +18,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/builtin/internal/talk"
 	grpcprobe "github.com/dodona-project/dodona/builtin/probe/grpc"
 	httpprobe "github.com/dodona-project/dodona/builtin/probe/http"
-	"github.com/dodona-project/dodona/builtin/probe/internal/reach"
-	"github.com/dodona-project/dodona/builtin/probe/internal/talk"
 	proxyprobe "github.com/dodona-project/dodona/builtin/probe/proxy"
 	tcpprobe "github.com/dodona-project/dodona/builtin/probe/tcp"
 	tlsprobe "github.com/dodona-project/dodona/builtin/probe/tls"

@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/dodona-project/dodona/builtin/probe/internal/reach"
-	"github.com/dodona-project/dodona/builtin/probe/internal/talk"
+	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/builtin/internal/talk"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
