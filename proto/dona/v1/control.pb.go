@@ -454,7 +454,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17, 0}
 }
 
 type TargetingRule_Operator int32
@@ -539,7 +539,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type AuditEvent_Decision int32
@@ -588,7 +588,56 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
+}
+
+type AnalysisQuery_When int32
+
+const (
+	AnalysisQuery_WHEN_UNSPECIFIED    AnalysisQuery_When = 0 // repeatedly, during every step
+	AnalysisQuery_WHEN_EACH_STEP      AnalysisQuery_When = 1 // once in every step
+	AnalysisQuery_WHEN_BEFORE_TRAFFIC AnalysisQuery_When = 2 // once, before the canary receives any traffic
+)
+
+// Enum value maps for AnalysisQuery_When.
+var (
+	AnalysisQuery_When_name = map[int32]string{
+		0: "WHEN_UNSPECIFIED",
+		1: "WHEN_EACH_STEP",
+		2: "WHEN_BEFORE_TRAFFIC",
+	}
+	AnalysisQuery_When_value = map[string]int32{
+		"WHEN_UNSPECIFIED":    0,
+		"WHEN_EACH_STEP":      1,
+		"WHEN_BEFORE_TRAFFIC": 2,
+	}
+)
+
+func (x AnalysisQuery_When) Enum() *AnalysisQuery_When {
+	p := new(AnalysisQuery_When)
+	*p = x
+	return p
+}
+
+func (x AnalysisQuery_When) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AnalysisQuery_When) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+}
+
+func (AnalysisQuery_When) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[9]
+}
+
+func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AnalysisQuery_When.Descriptor instead.
+func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -642,11 +691,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[9]
+	return &file_dona_v1_control_proto_enumTypes[10]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -655,7 +704,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type RolloutStatus_State int32
@@ -709,11 +758,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -722,7 +771,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -761,11 +810,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[11]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -774,7 +823,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type Deployment_State int32
@@ -819,11 +868,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[12]
+	return &file_dona_v1_control_proto_enumTypes[13]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -832,7 +881,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type EndpointHealth_State int32
@@ -871,11 +920,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -884,7 +933,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type Empty struct {
@@ -943,7 +992,14 @@ type EndpointHeartbeat struct {
 	InstanceId uint64 `protobuf:"fixed64,13,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	// The application crashed or fails its health check, so the endpoint is only a last
 	// resort. Send it with draining.
-	Failed        bool `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed bool `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
+	// With failed: why, such as the exit status. One line of at most 256 bytes.
+	Failure string `protobuf:"bytes,15,opt,name=failure,proto3" json:"failure,omitempty"`
+	// The release that the endpoint runs, as SERVICE/NUMBER; empty = unknown. Fixed by the
+	// first message.
+	ReleaseId string `protobuf:"bytes,16,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"`
+	// Turns on automatic rollouts if this registration creates the service.
+	AutoRollout   bool `protobuf:"varint,17,opt,name=auto_rollout,json=autoRollout,proto3" json:"auto_rollout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1072,6 +1128,27 @@ func (x *EndpointHeartbeat) GetInstanceId() uint64 {
 func (x *EndpointHeartbeat) GetFailed() bool {
 	if x != nil {
 		return x.Failed
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *EndpointHeartbeat) GetReleaseId() string {
+	if x != nil {
+		return x.ReleaseId
+	}
+	return ""
+}
+
+func (x *EndpointHeartbeat) GetAutoRollout() bool {
+	if x != nil {
+		return x.AutoRollout
 	}
 	return false
 }
@@ -1732,10 +1809,11 @@ type VariantWeight struct {
 	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; the weights of a snapshot add up to 100
 	// The fields below refine the split. They are outside checksum format 1, and a
 	// client that ignores them never gives a canary more than its share.
-	BasisPoints   uint32 `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`       // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
-	Salt          string `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                         // first entry only: bucket by "@weights/<service>/<salt>"
-	Standby       bool   `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                  // serves a request that no variant with weight can serve
-	UnderAnalysis bool   `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"` // a canary: do not eject its endpoints, which would hide their failures
+	BasisPoints   uint32   `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`       // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
+	Salt          string   `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                         // first entry only: bucket by "@weights/<service>/<salt>"
+	Standby       bool     `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                  // serves a request that no variant with weight can serve
+	UnderAnalysis bool     `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"` // a canary: do not eject its endpoints, which would hide their failures
+	Routes        []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                     // a canary: name these routes in the reports of all variants
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1812,6 +1890,74 @@ func (x *VariantWeight) GetUnderAnalysis() bool {
 	return false
 }
 
+func (x *VariantWeight) GetRoutes() []*Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+// Requests that a rollout checks separately.
+type Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	PathPrefix    string                 `protobuf:"bytes,2,opt,name=path_prefix,json=pathPrefix,proto3" json:"path_prefix,omitempty"` // matches whole segments; the longest prefix wins
+	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`                           // HTTP method; empty = any
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Route) Reset() {
+	*x = Route{}
+	mi := &file_dona_v1_control_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Route) ProtoMessage() {}
+
+func (x *Route) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Route) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Route) GetPathPrefix() string {
+	if x != nil {
+		return x.PathPrefix
+	}
+	return ""
+}
+
+func (x *Route) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
 type SetWeightsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1824,7 +1970,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +1982,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +1995,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -1890,7 +2036,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +2048,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2061,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -1944,7 +2090,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2102,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2115,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -2014,7 +2160,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2172,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2185,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -2150,7 +2296,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2308,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2175,7 +2321,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -2213,7 +2359,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2371,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2384,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -2359,7 +2505,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2371,7 +2517,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2384,7 +2530,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -2418,7 +2564,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2576,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2589,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -2479,7 +2625,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2491,7 +2637,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2504,7 +2650,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -2567,7 +2713,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2725,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2738,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -2630,13 +2776,14 @@ type StatsBatch struct {
 	// Calls in flight for a second or longer. For each service named, the list
 	// replaces the reporter's previous one, which also expires after 10 s.
 	Open          []*OpenCalls `protobuf:"bytes,8,rep,name=open,proto3" json:"open,omitempty"`
+	CallerZone    string       `protobuf:"bytes,9,opt,name=caller_zone,json=callerZone,proto3" json:"caller_zone,omitempty"` // empty = unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2795,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2808,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -2720,6 +2867,13 @@ func (x *StatsBatch) GetOpen() []*OpenCalls {
 	return nil
 }
 
+func (x *StatsBatch) GetCallerZone() string {
+	if x != nil {
+		return x.CallerZone
+	}
+	return ""
+}
+
 type OpenCalls struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2733,7 +2887,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +2899,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2758,7 +2912,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -2810,13 +2964,14 @@ type CallOutcome struct {
 	Count         uint32                 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`                             // number of identical outcomes aggregated; 0 = 1
 	LoadReport    bool                   `protobuf:"varint,11,opt,name=load_report,json=loadReport,proto3" json:"load_report,omitempty"` // counted from an xDS load report: no latency, status or endpoint
 	LastResort    bool                   `protobuf:"varint,12,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"` // the endpoint was used as a last resort
+	Route         string                 `protobuf:"bytes,13,opt,name=route,proto3" json:"route,omitempty"`                              // the name of a Route, or a gRPC method as /package.Service/Method; empty = neither
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2828,7 +2983,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2841,7 +2996,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -2928,6 +3083,13 @@ func (x *CallOutcome) GetLastResort() bool {
 	return false
 }
 
+func (x *CallOutcome) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
 // Records that a flag was evaluated for a unit (targeting key).
 type Exposure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2945,7 +3107,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2957,7 +3119,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,7 +3132,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -3048,7 +3210,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3222,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3235,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -3158,7 +3320,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3332,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3345,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -3225,7 +3387,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3237,7 +3399,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3250,7 +3412,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -3296,16 +3458,27 @@ type StartRolloutRequest struct {
 	SuccessStatuses         []string               `protobuf:"bytes,18,rep,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"`                            // never failures; overrides failure_statuses
 	ProgressDeadlineSeconds uint32                 `protobuf:"varint,19,opt,name=progress_deadline_seconds,json=progressDeadlineSeconds,proto3" json:"progress_deadline_seconds,omitempty"` // time without progress before an alarm; 0 = 600
 	AbortOnDeadline         bool                   `protobuf:"varint,20,opt,name=abort_on_deadline,json=abortOnDeadline,proto3" json:"abort_on_deadline,omitempty"`
-	MaxCrashes              *uint32                `protobuf:"varint,21,opt,name=max_crashes,json=maxCrashes,proto3,oneof" json:"max_crashes,omitempty"` // canary crashes tolerated during the rollout; absent = 1
-	HangSeconds             uint32                 `protobuf:"varint,22,opt,name=hang_seconds,json=hangSeconds,proto3" json:"hang_seconds,omitempty"`    // a call that waits this long counts as hung; 0 = 30
-	Reshuffle               bool                   `protobuf:"varint,23,opt,name=reshuffle,proto3" json:"reshuffle,omitempty"`                           // choose a different cohort of units for this rollout
-	unknownFields           protoimpl.UnknownFields
-	sizeCache               protoimpl.SizeCache
+	MaxCrashes              *uint32                `protobuf:"varint,21,opt,name=max_crashes,json=maxCrashes,proto3,oneof" json:"max_crashes,omitempty"`    // canary crashes tolerated during the rollout; absent = 1
+	HangSeconds             uint32                 `protobuf:"varint,22,opt,name=hang_seconds,json=hangSeconds,proto3" json:"hang_seconds,omitempty"`       // a call that waits this long counts as hung; 0 = 30
+	Reshuffle               bool                   `protobuf:"varint,23,opt,name=reshuffle,proto3" json:"reshuffle,omitempty"`                              // choose a different cohort of units for this rollout
+	WarmupSeconds           uint32                 `protobuf:"varint,24,opt,name=warmup_seconds,json=warmupSeconds,proto3" json:"warmup_seconds,omitempty"` // the built-in checks ignore the canary's calls for this long after its first one
+	Routes                  []*Route               `protobuf:"bytes,25,rep,name=routes,proto3" json:"routes,omitempty"`                                     // at most 16; each is also checked separately
+	NoTraffic               bool                   `protobuf:"varint,26,opt,name=no_traffic,json=noTraffic,proto3" json:"no_traffic,omitempty"`             // the service gets no requests; queries or approvals alone decide
+	// A step waits until the canary has this percentage of stable's endpoint count, times its
+	// share. 0 = never wait. Absent = 100, and unless the rollout is automatic, the wait
+	// ends when no endpoint has arrived for a step's duration.
+	MinCapacityPercent *uint32 `protobuf:"varint,27,opt,name=min_capacity_percent,json=minCapacityPercent,proto3,oneof" json:"min_capacity_percent,omitempty"`
+	Auto               bool    `protobuf:"varint,28,opt,name=auto,proto3" json:"auto,omitempty"` // in a service's template: roll out each new variant that registers
+	// How long the replaced variant stays on standby before it is retired. Absent = 600 if the
+	// rollout is automatic, and otherwise until the weights next change.
+	StandbySeconds *uint32 `protobuf:"varint,29,opt,name=standby_seconds,json=standbySeconds,proto3,oneof" json:"standby_seconds,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3317,7 +3490,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3503,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -3494,6 +3667,48 @@ func (x *StartRolloutRequest) GetReshuffle() bool {
 	return false
 }
 
+func (x *StartRolloutRequest) GetWarmupSeconds() uint32 {
+	if x != nil {
+		return x.WarmupSeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetRoutes() []*Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetNoTraffic() bool {
+	if x != nil {
+		return x.NoTraffic
+	}
+	return false
+}
+
+func (x *StartRolloutRequest) GetMinCapacityPercent() uint32 {
+	if x != nil && x.MinCapacityPercent != nil {
+		return *x.MinCapacityPercent
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetAuto() bool {
+	if x != nil {
+		return x.Auto
+	}
+	return false
+}
+
+func (x *StartRolloutRequest) GetStandbySeconds() uint32 {
+	if x != nil && x.StandbySeconds != nil {
+		return *x.StandbySeconds
+	}
+	return 0
+}
+
 type RolloutStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // canary share in 0.01%; strictly increasing, the first may be 0, the last is 10,000
@@ -3505,7 +3720,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3732,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3745,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -3570,13 +3785,15 @@ type AnalysisQuery struct {
 	FailureLimit        uint32                 `protobuf:"varint,12,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`                        // breaching measurements tolerated per step
 	SkipSteps           uint32                 `protobuf:"varint,13,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`                                 // number of leading steps in which the query does not apply
 	IntervalSeconds     uint32                 `protobuf:"varint,14,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`               // time between evaluations, at most 3600; 0 = 1
+	When                AnalysisQuery_When     `protobuf:"varint,15,opt,name=when,proto3,enum=dona.v1.AnalysisQuery_When" json:"when,omitempty"`
+	Advisory            bool                   `protobuf:"varint,16,opt,name=advisory,proto3" json:"advisory,omitempty"` // recorded, but never holds or ends the rollout
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3805,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3818,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -3702,6 +3919,20 @@ func (x *AnalysisQuery) GetIntervalSeconds() uint32 {
 	return 0
 }
 
+func (x *AnalysisQuery) GetWhen() AnalysisQuery_When {
+	if x != nil {
+		return x.When
+	}
+	return AnalysisQuery_WHEN_UNSPECIFIED
+}
+
+func (x *AnalysisQuery) GetAdvisory() bool {
+	if x != nil {
+		return x.Advisory
+	}
+	return false
+}
+
 type ControlRolloutRequest struct {
 	state         protoimpl.MessageState       `protogen:"open.v1"`
 	Service       string                       `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3714,7 +3945,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3957,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3970,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -3795,13 +4026,14 @@ type RolloutStatus struct {
 	CanaryStreams    uint64                 `protobuf:"varint,21,opt,name=canary_streams,json=canaryStreams,proto3" json:"canary_streams,omitempty"`
 	CanaryCrashes    uint32                 `protobuf:"varint,22,opt,name=canary_crashes,json=canaryCrashes,proto3" json:"canary_crashes,omitempty"`
 	CanaryFlags      []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"` // after an abort: flags that still route to the canary
+	Automatic        bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                       // the host started it when the canary registered
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +4045,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +4058,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -3990,25 +4222,34 @@ func (x *RolloutStatus) GetCanaryFlags() []string {
 	return nil
 }
 
+func (x *RolloutStatus) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
 type AnalysisResult struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Verdict        Verdict                `protobuf:"varint,2,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
-	Value          float64                `protobuf:"fixed64,3,opt,name=value,proto3" json:"value,omitempty"`
-	Detail         string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
-	CheckedUnix    int64                  `protobuf:"varint,5,opt,name=checked_unix,json=checkedUnix,proto3" json:"checked_unix,omitempty"`
-	Provider       string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
-	EvidenceDigest []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"` // SHA-256 of the provider's measurements
-	HostId         string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                         // the host that evaluated the query
-	Bound          string                 `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`                                         // human-readable threshold
-	HasValue       bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                 // whether value is set; the built-in gates report percent (errors) or milliseconds (latency)
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Verdict          Verdict                `protobuf:"varint,2,opt,name=verdict,proto3,enum=dona.v1.Verdict" json:"verdict,omitempty"`
+	Value            float64                `protobuf:"fixed64,3,opt,name=value,proto3" json:"value,omitempty"`
+	Detail           string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	CheckedUnix      int64                  `protobuf:"varint,5,opt,name=checked_unix,json=checkedUnix,proto3" json:"checked_unix,omitempty"`
+	Provider         string                 `protobuf:"bytes,6,opt,name=provider,proto3" json:"provider,omitempty"`
+	EvidenceDigest   []byte                 `protobuf:"bytes,7,opt,name=evidence_digest,json=evidenceDigest,proto3" json:"evidence_digest,omitempty"`           // SHA-256 of the provider's measurements
+	HostId           string                 `protobuf:"bytes,8,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`                                   // the host that evaluated the query
+	Bound            string                 `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`                                                   // human-readable threshold
+	HasValue         bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                           // whether value is set; the built-in gates report percent (errors) or milliseconds (latency)
+	Advisory         bool                   `protobuf:"varint,11,opt,name=advisory,proto3" json:"advisory,omitempty"`                                           // does not affect the rollout
+	RunningSinceUnix int64                  `protobuf:"varint,12,opt,name=running_since_unix,json=runningSinceUnix,proto3" json:"running_since_unix,omitempty"` // start of a measurement that is still running; 0 = none
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4020,7 +4261,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +4274,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -4106,6 +4347,20 @@ func (x *AnalysisResult) GetHasValue() bool {
 	return false
 }
 
+func (x *AnalysisResult) GetAdvisory() bool {
+	if x != nil {
+		return x.Advisory
+	}
+	return false
+}
+
+func (x *AnalysisResult) GetRunningSinceUnix() int64 {
+	if x != nil {
+		return x.RunningSinceUnix
+	}
+	return 0
+}
+
 type VariantStats struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -4123,7 +4378,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +4390,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +4403,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -4227,7 +4482,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4494,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4507,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -4305,7 +4560,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4317,7 +4572,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4330,7 +4585,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Artifact) GetService() string {
@@ -4394,7 +4649,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4406,7 +4661,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4419,7 +4674,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -4465,7 +4720,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4477,7 +4732,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4490,7 +4745,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Release) GetService() string {
@@ -4550,13 +4805,18 @@ type StartDeploymentRequest struct {
 	Strategy            StartDeploymentRequest_Strategy `protobuf:"varint,4,opt,name=strategy,proto3,enum=dona.v1.StartDeploymentRequest_Strategy" json:"strategy,omitempty"`
 	Canary              *StartRolloutRequest            `protobuf:"bytes,5,opt,name=canary,proto3" json:"canary,omitempty"`                                                         // CANARY: service and canary_variant come from the release
 	ReadyTimeoutSeconds uint32                          `protobuf:"varint,6,opt,name=ready_timeout_seconds,json=readyTimeoutSeconds,proto3" json:"ready_timeout_seconds,omitempty"` // 0 = 600
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// RECREATE, BLUE_GREEN: endpoints required, as a percentage of those that now serve.
+	// Absent = 100.
+	MinCapacityPercent *uint32 `protobuf:"varint,7,opt,name=min_capacity_percent,json=minCapacityPercent,proto3,oneof" json:"min_capacity_percent,omitempty"`
+	// RECREATE, BLUE_GREEN: see StartRolloutRequest.standby_seconds.
+	StandbySeconds *uint32 `protobuf:"varint,8,opt,name=standby_seconds,json=standbySeconds,proto3,oneof" json:"standby_seconds,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4568,7 +4828,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4581,7 +4841,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -4626,6 +4886,20 @@ func (x *StartDeploymentRequest) GetReadyTimeoutSeconds() uint32 {
 	return 0
 }
 
+func (x *StartDeploymentRequest) GetMinCapacityPercent() uint32 {
+	if x != nil && x.MinCapacityPercent != nil {
+		return *x.MinCapacityPercent
+	}
+	return 0
+}
+
+func (x *StartDeploymentRequest) GetStandbySeconds() uint32 {
+	if x != nil && x.StandbySeconds != nil {
+		return *x.StandbySeconds
+	}
+	return 0
+}
+
 type Deployment struct {
 	state         protoimpl.MessageState          `protogen:"open.v1"`
 	Id            string                          `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4643,7 +4917,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4655,7 +4929,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4668,7 +4942,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Deployment) GetId() string {
@@ -4747,7 +5021,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +5033,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4772,7 +5046,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -4822,7 +5096,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +5108,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +5121,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -4899,7 +5173,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4911,7 +5185,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4924,7 +5198,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -5020,7 +5294,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5032,7 +5306,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5045,7 +5319,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -5071,13 +5345,15 @@ type StatusReply struct {
 	PlanNote      string                 `protobuf:"bytes,12,opt,name=plan_note,json=planNote,proto3" json:"plan_note,omitempty"` // why this plan is in use: accepted, last good, fallback
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Quarantined variants that have long had no endpoint. They are still in config.
+	DormantVariants []string `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5089,7 +5365,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5102,7 +5378,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -5203,6 +5479,13 @@ func (x *StatusReply) GetWarnings() []string {
 	return nil
 }
 
+func (x *StatusReply) GetDormantVariants() []string {
+	if x != nil {
+		return x.DormantVariants
+	}
+	return nil
+}
+
 // Health check results for a service.
 type CheckStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5215,7 +5498,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5510,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5523,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -5282,7 +5565,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5294,7 +5577,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5307,7 +5590,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -5397,7 +5680,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5409,7 +5692,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5422,7 +5705,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -5501,7 +5784,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +5796,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5526,7 +5809,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -5577,7 +5860,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5872,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5602,7 +5885,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -5652,7 +5935,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5947,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5960,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Ingress) GetService() string {
@@ -5718,7 +6001,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +6013,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +6026,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -5769,7 +6052,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +6064,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +6077,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -5815,7 +6098,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +6110,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +6123,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SharedService) GetService() string {
@@ -5873,7 +6156,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5885,7 +6168,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5898,7 +6181,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -5917,7 +6200,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5929,7 +6212,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5942,7 +6225,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -5961,7 +6244,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6256,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6269,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -6005,7 +6288,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6017,7 +6300,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6030,7 +6313,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -6050,7 +6333,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6345,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6358,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -6102,7 +6385,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6397,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6410,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -6154,7 +6437,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6449,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6462,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -6204,7 +6487,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6499,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6512,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 type ListServicesReply struct {
@@ -6241,7 +6524,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6253,7 +6536,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6266,7 +6549,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -6291,7 +6574,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6303,7 +6586,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6316,7 +6599,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -6381,7 +6664,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6676,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6689,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -6449,7 +6732,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xf5\x03\n" +
+	"\x05Empty\"\xd1\x04\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -6467,7 +6750,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06labels\x18\f \x03(\v2&.dona.v1.EndpointHeartbeat.LabelsEntryR\x06labels\x12\x1f\n" +
 	"\vinstance_id\x18\r \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06failed\x18\x0e \x01(\bR\x06failed\x1a9\n" +
+	"\x06failed\x18\x0e \x01(\bR\x06failed\x12\x18\n" +
+	"\afailure\x18\x0f \x01(\tR\afailure\x12\x1d\n" +
+	"\n" +
+	"release_id\x18\x10 \x01(\tR\treleaseId\x12!\n" +
+	"\fauto_rollout\x18\x11 \x01(\bR\vautoRollout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +
@@ -6545,14 +6832,20 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xb9\x01\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xe1\x01\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
 	"\fbasis_points\x18\x03 \x01(\rR\vbasisPoints\x12\x12\n" +
 	"\x04salt\x18\x04 \x01(\tR\x04salt\x12\x18\n" +
 	"\astandby\x18\x05 \x01(\bR\astandby\x12%\n" +
-	"\x0eunder_analysis\x18\x06 \x01(\bR\runderAnalysis\"\x8a\x01\n" +
+	"\x0eunder_analysis\x18\x06 \x01(\bR\runderAnalysis\x12&\n" +
+	"\x06routes\x18\a \x03(\v2\x0e.dona.v1.RouteR\x06routes\"T\n" +
+	"\x05Route\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vpath_prefix\x18\x02 \x01(\tR\n" +
+	"pathPrefix\x12\x16\n" +
+	"\x06method\x18\x03 \x01(\tR\x06method\"\x8a\x01\n" +
 	"\x11SetWeightsRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12\x14\n" +
@@ -6656,7 +6949,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSetFlagRequest\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12\x16\n" +
 	"\x06delete\x18\x02 \x01(\bR\x06delete\x12)\n" +
-	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\"\xe1\x02\n" +
+	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\"\x82\x03\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -6667,14 +6960,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x120\n" +
 	"\aapplied\x18\x06 \x03(\v2\x16.dona.v1.AppliedConfigR\aapplied\x122\n" +
 	"\tabandoned\x18\a \x03(\v2\x14.dona.v1.CallOutcomeR\tabandoned\x12&\n" +
-	"\x04open\x18\b \x03(\v2\x12.dona.v1.OpenCallsR\x04open\"\x92\x01\n" +
+	"\x04open\x18\b \x03(\v2\x12.dona.v1.OpenCallsR\x04open\x12\x1f\n" +
+	"\vcaller_zone\x18\t \x01(\tR\n" +
+	"callerZone\"\x92\x01\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xee\x02\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\x84\x03\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -6692,7 +6987,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vload_report\x18\v \x01(\bR\n" +
 	"loadReport\x12\x1f\n" +
 	"\vlast_resort\x18\f \x01(\bR\n" +
-	"lastResort\"\xf2\x01\n" +
+	"lastResort\x12\x14\n" +
+	"\x05route\x18\r \x01(\tR\x05route\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -6730,7 +7026,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
-	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\"\xaa\a\n" +
+	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\"\xbe\t\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -6756,12 +7052,21 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vmax_crashes\x18\x15 \x01(\rH\x00R\n" +
 	"maxCrashes\x88\x01\x01\x12!\n" +
 	"\fhang_seconds\x18\x16 \x01(\rR\vhangSeconds\x12\x1c\n" +
-	"\treshuffle\x18\x17 \x01(\bR\treshuffleB\x0e\n" +
-	"\f_max_crashes\"f\n" +
+	"\treshuffle\x18\x17 \x01(\bR\treshuffle\x12%\n" +
+	"\x0ewarmup_seconds\x18\x18 \x01(\rR\rwarmupSeconds\x12&\n" +
+	"\x06routes\x18\x19 \x03(\v2\x0e.dona.v1.RouteR\x06routes\x12\x1d\n" +
+	"\n" +
+	"no_traffic\x18\x1a \x01(\bR\tnoTraffic\x125\n" +
+	"\x14min_capacity_percent\x18\x1b \x01(\rH\x01R\x12minCapacityPercent\x88\x01\x01\x12\x12\n" +
+	"\x04auto\x18\x1c \x01(\bR\x04auto\x12,\n" +
+	"\x0fstandby_seconds\x18\x1d \x01(\rH\x02R\x0estandbySeconds\x88\x01\x01B\x0e\n" +
+	"\f_max_crashesB\x17\n" +
+	"\x15_min_capacity_percentB\x12\n" +
+	"\x10_standby_seconds\"f\n" +
 	"\vRolloutStep\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
-	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xef\x03\n" +
+	"\bapproval\x18\x03 \x01(\bR\bapproval\"\x87\x05\n" +
 	"\rAnalysisQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eprometheus_url\x18\x02 \x01(\tR\rprometheusUrl\x12\x14\n" +
@@ -6780,7 +7085,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rfailure_limit\x18\f \x01(\rR\ffailureLimit\x12\x1d\n" +
 	"\n" +
 	"skip_steps\x18\r \x01(\rR\tskipSteps\x12)\n" +
-	"\x10interval_seconds\x18\x0e \x01(\rR\x0fintervalSeconds\"\xf2\x02\n" +
+	"\x10interval_seconds\x18\x0e \x01(\rR\x0fintervalSeconds\x12/\n" +
+	"\x04when\x18\x0f \x01(\x0e2\x1b.dona.v1.AnalysisQuery.WhenR\x04when\x12\x1a\n" +
+	"\badvisory\x18\x10 \x01(\bR\badvisory\"I\n" +
+	"\x04When\x12\x14\n" +
+	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
+	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xf2\x02\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
@@ -6795,7 +7106,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fACTION_ABORT\x10\x05\x12\x1a\n" +
 	"\x16ACTION_LIFT_QUARANTINE\x10\x06\x12\x13\n" +
 	"\x0fACTION_ROLLBACK\x10\a\x12\x12\n" +
-	"\x0eACTION_APPROVE\x10\b\"\x9a\b\n" +
+	"\x0eACTION_APPROVE\x10\b\"\xb8\b\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -6821,7 +7132,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ecanary_waiting\x18\x14 \x01(\x04R\rcanaryWaiting\x12%\n" +
 	"\x0ecanary_streams\x18\x15 \x01(\x04R\rcanaryStreams\x12%\n" +
 	"\x0ecanary_crashes\x18\x16 \x01(\rR\rcanaryCrashes\x12!\n" +
-	"\fcanary_flags\x18\x17 \x03(\tR\vcanaryFlags\"\xc1\x01\n" +
+	"\fcanary_flags\x18\x17 \x03(\tR\vcanaryFlags\x12\x1c\n" +
+	"\tautomatic\x18\x18 \x01(\bR\tautomatic\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -6831,7 +7143,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xb2\x02\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\xfc\x02\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -6843,7 +7155,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\ahost_id\x18\b \x01(\tR\x06hostId\x12\x14\n" +
 	"\x05bound\x18\t \x01(\tR\x05bound\x12\x1b\n" +
 	"\thas_value\x18\n" +
-	" \x01(\bR\bhasValue\"\x8b\x02\n" +
+	" \x01(\bR\bhasValue\x12\x1a\n" +
+	"\badvisory\x18\v \x01(\bR\badvisory\x12,\n" +
+	"\x12running_since_unix\x18\f \x01(\x03R\x10runningSinceUnix\"\x8b\x02\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -6894,7 +7208,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fcreated_unix\x18\a \x01(\x03R\vcreatedUnix\x1a9\n" +
 	"\vConfigEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x04\n" +
 	"\x16StartDeploymentRequest\x12\x1d\n" +
 	"\n" +
 	"release_id\x18\x01 \x01(\tR\treleaseId\x12 \n" +
@@ -6902,12 +7216,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aregions\x18\x03 \x03(\tR\aregions\x12D\n" +
 	"\bstrategy\x18\x04 \x01(\x0e2(.dona.v1.StartDeploymentRequest.StrategyR\bstrategy\x124\n" +
 	"\x06canary\x18\x05 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x06canary\x122\n" +
-	"\x15ready_timeout_seconds\x18\x06 \x01(\rR\x13readyTimeoutSeconds\"i\n" +
+	"\x15ready_timeout_seconds\x18\x06 \x01(\rR\x13readyTimeoutSeconds\x125\n" +
+	"\x14min_capacity_percent\x18\a \x01(\rH\x00R\x12minCapacityPercent\x88\x01\x01\x12,\n" +
+	"\x0fstandby_seconds\x18\b \x01(\rH\x01R\x0estandbySeconds\x88\x01\x01\"i\n" +
 	"\bStrategy\x12\x18\n" +
 	"\x14STRATEGY_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11STRATEGY_RECREATE\x10\x01\x12\x17\n" +
 	"\x13STRATEGY_BLUE_GREEN\x10\x02\x12\x13\n" +
-	"\x0fSTRATEGY_CANARY\x10\x03\"\xd1\x03\n" +
+	"\x0fSTRATEGY_CANARY\x10\x03B\x17\n" +
+	"\x15_min_capacity_percentB\x12\n" +
+	"\x10_standby_seconds\"\xd1\x03\n" +
 	"\n" +
 	"Deployment\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
@@ -6958,7 +7276,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resort\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xfc\x04\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xa7\x05\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -6975,7 +7293,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06policy\x18\v \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\x12\x1b\n" +
 	"\tplan_note\x18\f \x01(\tR\bplanNote\x12,\n" +
 	"\x06checks\x18\r \x01(\v2\x14.dona.v1.CheckStatusR\x06checks\x12\x1a\n" +
-	"\bwarnings\x18\x0e \x03(\tR\bwarnings\"\x7f\n" +
+	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12)\n" +
+	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\"\x7f\n" +
 	"\vCheckStatus\x125\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x17.dona.v1.EndpointHealthR\tendpoints\x12\x14\n" +
 	"\x05alarm\x18\x02 \x01(\tR\x05alarm\x12#\n" +
@@ -7135,8 +7454,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -7147,211 +7466,216 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(Condition_Operator)(0),              // 6: dona.v1.Condition.Operator
 	(TargetingRule_Operator)(0),          // 7: dona.v1.TargetingRule.Operator
 	(AuditEvent_Decision)(0),             // 8: dona.v1.AuditEvent.Decision
-	(ControlRolloutRequest_Action)(0),    // 9: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 10: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 11: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 12: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 13: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 14: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 15: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 16: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 17: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 18: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 19: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 20: dona.v1.ConfigSnapshot
-	(*LastResort)(nil),                   // 21: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 22: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 23: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 24: dona.v1.VariantWeight
-	(*SetWeightsRequest)(nil),            // 25: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 26: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 27: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 28: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 29: dona.v1.FlagValue
-	(*Condition)(nil),                    // 30: dona.v1.Condition
-	(*Bucketing)(nil),                    // 31: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 32: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 33: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 34: dona.v1.SetFlagRequest
-	(*StatsBatch)(nil),                   // 35: dona.v1.StatsBatch
-	(*OpenCalls)(nil),                    // 36: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 37: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 38: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 39: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 40: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 41: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 42: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 43: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 44: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 45: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 46: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 47: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 48: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 49: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 50: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 51: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 52: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 53: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 54: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 55: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 56: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 57: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 58: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 59: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 60: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 61: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 62: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 63: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 64: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 65: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 66: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 67: dona.v1.IngressRules
-	(*SharedService)(nil),                // 68: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 69: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 70: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 71: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 72: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 73: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 74: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 75: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 76: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 77: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 78: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 79: dona.v1.AttestationReply
-	nil,                                  // 80: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 81: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 82: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 83: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 84: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 85: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 86: google.protobuf.Struct
+	(AnalysisQuery_When)(0),              // 9: dona.v1.AnalysisQuery.When
+	(ControlRolloutRequest_Action)(0),    // 10: dona.v1.ControlRolloutRequest.Action
+	(RolloutStatus_State)(0),             // 11: dona.v1.RolloutStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 12: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 13: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 14: dona.v1.EndpointHealth.State
+	(*Empty)(nil),                        // 15: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 16: dona.v1.EndpointHeartbeat
+	(*GetDrainStatusRequest)(nil),        // 17: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 18: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 19: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 20: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 21: dona.v1.ConfigSnapshot
+	(*LastResort)(nil),                   // 22: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 23: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 24: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 25: dona.v1.VariantWeight
+	(*Route)(nil),                        // 26: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 27: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 28: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 29: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 30: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 31: dona.v1.FlagValue
+	(*Condition)(nil),                    // 32: dona.v1.Condition
+	(*Bucketing)(nil),                    // 33: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 34: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 35: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 36: dona.v1.SetFlagRequest
+	(*StatsBatch)(nil),                   // 37: dona.v1.StatsBatch
+	(*OpenCalls)(nil),                    // 38: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 39: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 40: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 41: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 42: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 43: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 44: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 45: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 46: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 47: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 48: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 49: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 50: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 51: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 52: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 53: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 54: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 55: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 56: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 57: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 58: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 59: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 60: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 61: dona.v1.StatusReply
+	(*CheckStatus)(nil),                  // 62: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 63: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 64: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 65: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 66: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 67: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 68: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 69: dona.v1.IngressRules
+	(*SharedService)(nil),                // 70: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 71: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 72: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 73: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 74: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 75: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 76: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 77: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 78: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 79: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 80: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 81: dona.v1.AttestationReply
+	nil,                                  // 82: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 83: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 84: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 85: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 86: dona.v1.Release.ConfigEntry
+	(*Plan)(nil),                         // 87: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 88: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	80, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	23, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	24, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	28, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	27, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	85, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	82, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	24, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	25, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	30, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	29, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	87, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	21, // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	22, // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	24, // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	23, // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	22, // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	23, // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	25, // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	24, // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	5,  // 12: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	26, // 13: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	33, // 14: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,  // 15: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	29, // 16: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	30, // 17: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	6,  // 18: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	31, // 19: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	7,  // 20: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	30, // 21: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	32, // 22: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	31, // 23: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	28, // 24: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	37, // 25: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	38, // 26: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	39, // 27: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	40, // 28: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	37, // 29: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	36, // 30: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	1,  // 31: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,  // 32: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	44, // 33: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	43, // 34: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	86, // 35: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,  // 36: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	10, // 37: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	47, // 38: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	43, // 39: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,  // 40: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	81, // 41: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	82, // 42: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	83, // 43: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	84, // 44: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	11, // 45: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	42, // 46: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	11, // 47: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	12, // 48: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	27, // 49: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	86, // 50: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	86, // 51: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	20, // 52: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	46, // 53: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	48, // 54: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	54, // 55: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	64, // 56: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	65, // 57: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	68, // 58: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	63, // 59: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	62, // 60: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	60, // 61: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	61, // 62: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	13, // 63: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	27, // 64: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	86, // 65: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	86, // 66: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,  // 67: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	40, // 68: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	65, // 69: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	50, // 70: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	52, // 71: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	15, // 72: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	19, // 73: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	35, // 74: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	66, // 75: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	16, // 76: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	34, // 77: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	42, // 78: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	45, // 79: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	25, // 80: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	49, // 81: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	51, // 82: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	53, // 83: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	55, // 84: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	56, // 85: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	57, // 86: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	58, // 87: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	58, // 88: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	76, // 89: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	69, // 90: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	71, // 91: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	73, // 92: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	74, // 93: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	75, // 94: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	78, // 95: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	18, // 96: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	20, // 97: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	41, // 98: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	67, // 99: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	17, // 100: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	14, // 101: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	14, // 102: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	46, // 103: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	14, // 104: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	50, // 105: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	52, // 106: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	54, // 107: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	14, // 108: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	14, // 109: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	14, // 110: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	59, // 111: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	59, // 112: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	77, // 113: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	70, // 114: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	72, // 115: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	14, // 116: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	14, // 117: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	14, // 118: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	79, // 119: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	96, // [96:120] is the sub-list for method output_type
-	72, // [72:96] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	26, // 13: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	28, // 14: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	35, // 15: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,  // 16: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	31, // 17: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	32, // 18: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	6,  // 19: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	33, // 20: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	7,  // 21: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	32, // 22: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	34, // 23: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	33, // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	30, // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	39, // 26: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	40, // 27: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	41, // 28: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	42, // 29: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	39, // 30: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	38, // 31: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	1,  // 32: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,  // 33: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	46, // 34: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	45, // 35: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26, // 36: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	88, // 37: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,  // 38: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10, // 39: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11, // 40: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	49, // 41: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	45, // 42: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,  // 43: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	83, // 44: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	84, // 45: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	85, // 46: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	86, // 47: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12, // 48: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	44, // 49: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12, // 50: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13, // 51: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29, // 52: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	88, // 53: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	88, // 54: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21, // 55: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	48, // 56: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	50, // 57: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	56, // 58: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	66, // 59: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	67, // 60: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	70, // 61: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	65, // 62: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	64, // 63: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	62, // 64: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	63, // 65: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14, // 66: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29, // 67: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	88, // 68: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	88, // 69: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,  // 70: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	42, // 71: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	67, // 72: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	52, // 73: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	54, // 74: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	16, // 75: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20, // 76: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	37, // 77: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	68, // 78: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17, // 79: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36, // 80: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	44, // 81: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	47, // 82: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27, // 83: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	51, // 84: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	53, // 85: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	55, // 86: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	57, // 87: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	58, // 88: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	59, // 89: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	60, // 90: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	60, // 91: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	78, // 92: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	71, // 93: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	73, // 94: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	75, // 95: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	76, // 96: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	77, // 97: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	80, // 98: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19, // 99: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21, // 100: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	43, // 101: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	69, // 102: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18, // 103: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15, // 104: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15, // 105: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	48, // 106: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15, // 107: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	52, // 108: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	54, // 109: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	56, // 110: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15, // 111: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15, // 112: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15, // 113: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	61, // 114: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	61, // 115: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	79, // 116: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	72, // 117: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	74, // 118: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15, // 119: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15, // 120: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15, // 121: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	81, // 122: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	99, // [99:123] is the sub-list for method output_type
+	75, // [75:99] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7360,21 +7684,22 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_control_proto_msgTypes[16].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[17].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[28].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[29].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      14,
-			NumMessages:   71,
+			NumEnums:      15,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
