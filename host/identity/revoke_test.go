@@ -7,11 +7,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
@@ -25,6 +27,30 @@ func enroll(t *testing.T, i *identity.Issuer, req identity.TokenRequest) (identi
 	s, err := i.WithToken(t.Context(), token.Text, identity.Request{CSR: plain(t)})
 	fatal(t, err)
 	return s.ID, issued(t, s)
+}
+
+// silentStore loses every change notification.
+type silentStore struct{ store.Store }
+
+func (s silentStore) Watch(ctx context.Context, _ string) <-chan struct{} {
+	return s.Store.Watch(ctx, "unused")
+}
+
+func TestRevocationReachesEveryHostWithinFiveSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := options(t, memory(t))
+		revoker := open(t, o)
+		o.Store, o.Revocations = silentStore{o.Store}, identity.NewRevocations(o.DataDir, o.Logger)
+		follow(t, open(t, o))
+		id, stolen := enroll(t, revoker, identity.TokenRequest{Path: "admin/alice"})
+		synctest.Wait()
+		_, err := revoker.Revoke(t.Context(), admin, "admin/alice", "stolen")
+		fatal(t, err)
+		time.Sleep(5 * time.Second)
+		if !o.Revocations.Revoked(id.String(), stolen) {
+			t.Error("the other host still accepts the certificate")
+		}
+	})
 }
 
 func TestRevokeAndReinstate(t *testing.T) {
