@@ -25,6 +25,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type VariantRecord_Stage int32
+
+const (
+	VariantRecord_STAGE_UNSPECIFIED VariantRecord_Stage = 0 // nothing is planned
+	VariantRecord_STAGE_WAITING     VariantRecord_Stage = 1 // for an automatic rollout
+	VariantRecord_STAGE_RETIRING    VariantRecord_Stage = 2
+	VariantRecord_STAGE_RETIRED     VariantRecord_Stage = 3
+)
+
+// Enum value maps for VariantRecord_Stage.
+var (
+	VariantRecord_Stage_name = map[int32]string{
+		0: "STAGE_UNSPECIFIED",
+		1: "STAGE_WAITING",
+		2: "STAGE_RETIRING",
+		3: "STAGE_RETIRED",
+	}
+	VariantRecord_Stage_value = map[string]int32{
+		"STAGE_UNSPECIFIED": 0,
+		"STAGE_WAITING":     1,
+		"STAGE_RETIRING":    2,
+		"STAGE_RETIRED":     3,
+	}
+)
+
+func (x VariantRecord_Stage) Enum() *VariantRecord_Stage {
+	p := new(VariantRecord_Stage)
+	*p = x
+	return p
+}
+
+func (x VariantRecord_Stage) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VariantRecord_Stage) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_service_proto_enumTypes[0].Descriptor()
+}
+
+func (VariantRecord_Stage) Type() protoreflect.EnumType {
+	return &file_state_v1_service_proto_enumTypes[0]
+}
+
+func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VariantRecord_Stage.Descriptor instead.
+func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14, 0}
+}
+
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
 // service's snapshot; the revision of its last write is the snapshot's version.
 type ServiceHead struct {
@@ -461,8 +513,10 @@ type EndpointState struct {
 	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
 	InstanceId    uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Failed        bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
-	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`    // the controller that syncs it; empty if it has a lease
-	Stopped       bool                   `protobuf:"varint,11,opt,name=stopped,proto3" json:"stopped,omitempty"` // synced and draining, and no longer serves
+	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`                        // the controller that syncs it; empty if it has a lease
+	Stopped       bool                   `protobuf:"varint,11,opt,name=stopped,proto3" json:"stopped,omitempty"`                     // synced and draining, and no longer serves
+	ReleaseId     string                 `protobuf:"bytes,12,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"` // as the endpoint states it; empty = unknown
+	Failure       string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -572,6 +626,20 @@ func (x *EndpointState) GetStopped() bool {
 		return x.Stopped
 	}
 	return false
+}
+
+func (x *EndpointState) GetReleaseId() string {
+	if x != nil {
+		return x.ReleaseId
+	}
+	return ""
+}
+
+func (x *EndpointState) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
 }
 
 // svc/<service>/lastresort. Best-effort.
@@ -824,6 +892,7 @@ type Crashes struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Crashes         []*Crash               `protobuf:"bytes,1,rep,name=crashes,proto3" json:"crashes,omitempty"`
 	CanaryDrainedMs int64                  `protobuf:"varint,2,opt,name=canary_drained_ms,json=canaryDrainedMs,proto3" json:"canary_drained_ms,omitempty"` // store clock, when a canary endpoint last left gracefully
+	Starting        []*Crash               `protobuf:"bytes,3,rep,name=starting,proto3" json:"starting,omitempty"`                                         // registered endpoints whose health check has not passed yet
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -872,12 +941,20 @@ func (x *Crashes) GetCanaryDrainedMs() int64 {
 	return 0
 }
 
+func (x *Crashes) GetStarting() []*Crash {
+	if x != nil {
+		return x.Starting
+	}
+	return nil
+}
+
 type Crash struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
 	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
 	AtMs          int64                  `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`                    // store clock
 	InstanceId    uint64                 `protobuf:"fixed64,4,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // set if only the connection is known to be lost: the entry is removed if this instance returns
+	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`                             // the cause that the endpoint reported, such as an exit status
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +1017,175 @@ func (x *Crash) GetInstanceId() uint64 {
 	return 0
 }
 
+func (x *Crash) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+// svc/<service>/variants: the variants of rollouts and, if the service has automatic
+// rollouts, of endpoints. Index variants/pending: services with one that is WAITING or RETIRING.
+type VariantHistory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variants      []*VariantRecord       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"` // in the order first seen
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VariantHistory) Reset() {
+	*x = VariantHistory{}
+	mi := &file_state_v1_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VariantHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VariantHistory) ProtoMessage() {}
+
+func (x *VariantHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
+func (*VariantHistory) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *VariantHistory) GetVariants() []*VariantRecord {
+	if x != nil {
+		return x.Variants
+	}
+	return nil
+}
+
+type VariantRecord struct {
+	state              protoimpl.MessageState   `protogen:"open.v1"`
+	Variant            string                   `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Stage              VariantRecord_Stage      `protobuf:"varint,2,opt,name=stage,proto3,enum=state.v1.VariantRecord_Stage" json:"stage,omitempty"`
+	Outcome            v1.VariantStatus_Outcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=dona.v1.VariantStatus_Outcome" json:"outcome,omitempty"`
+	RolloutId          string                   `protobuf:"bytes,4,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`                               // of its latest attempt
+	Reason             string                   `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`                                                      // RETIRING, RETIRED: why
+	Blocker            string                   `protobuf:"bytes,6,opt,name=blocker,proto3" json:"blocker,omitempty"`                                                    // WAITING, RETIRING: what keeps the host from acting
+	StandbyMs          int64                    `protobuf:"varint,7,opt,name=standby_ms,json=standbyMs,proto3" json:"standby_ms,omitempty"`                              // RETIRING: the time left, while retire_ms is 0
+	RetireMs           int64                    `protobuf:"varint,8,opt,name=retire_ms,json=retireMs,proto3" json:"retire_ms,omitempty"`                                 // RETIRING: store clock; 0 = its timer is not running
+	MinCapacityPercent uint32                   `protobuf:"varint,9,opt,name=min_capacity_percent,json=minCapacityPercent,proto3" json:"min_capacity_percent,omitempty"` // RETIRING: of its endpoint count, required of its successors
+	SeenMs             int64                    `protobuf:"varint,10,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`                                      // WAITING: store clock, since when
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *VariantRecord) Reset() {
+	*x = VariantRecord{}
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VariantRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VariantRecord) ProtoMessage() {}
+
+func (x *VariantRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
+func (*VariantRecord) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *VariantRecord) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *VariantRecord) GetStage() VariantRecord_Stage {
+	if x != nil {
+		return x.Stage
+	}
+	return VariantRecord_STAGE_UNSPECIFIED
+}
+
+func (x *VariantRecord) GetOutcome() v1.VariantStatus_Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return v1.VariantStatus_Outcome(0)
+}
+
+func (x *VariantRecord) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *VariantRecord) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *VariantRecord) GetBlocker() string {
+	if x != nil {
+		return x.Blocker
+	}
+	return ""
+}
+
+func (x *VariantRecord) GetStandbyMs() int64 {
+	if x != nil {
+		return x.StandbyMs
+	}
+	return 0
+}
+
+func (x *VariantRecord) GetRetireMs() int64 {
+	if x != nil {
+		return x.RetireMs
+	}
+	return 0
+}
+
+func (x *VariantRecord) GetMinCapacityPercent() uint32 {
+	if x != nil {
+		return x.MinCapacityPercent
+	}
+	return 0
+}
+
+func (x *VariantRecord) GetSeenMs() int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
 // svc/<service>/flag/<key>; index svc/<service>/flag.
 type FlagState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -950,7 +1196,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1208,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1221,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -996,7 +1242,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1254,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1267,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -1048,7 +1294,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1306,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1319,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -1095,7 +1341,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1107,7 +1353,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1120,7 +1366,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -1161,7 +1407,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1419,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1432,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1208,7 +1454,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1466,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1479,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1272,7 +1518,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1530,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1543,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Planning) GetHost() string {
@@ -1339,7 +1585,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\"\xae\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\"\xae\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -1375,7 +1621,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
-	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xb0\x03\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xe9\x03\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -1391,7 +1637,10 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06failed\x18\t \x01(\bR\x06failed\x12\x16\n" +
 	"\x06source\x18\n" +
 	" \x01(\tR\x06source\x12\x18\n" +
-	"\astopped\x18\v \x01(\bR\astopped\x1a9\n" +
+	"\astopped\x18\v \x01(\bR\astopped\x12\x1d\n" +
+	"\n" +
+	"release_id\x18\f \x01(\tR\treleaseId\x12\x18\n" +
+	"\afailure\x18\r \x01(\tR\afailure\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
@@ -1412,17 +1661,40 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"SyncSource\x12\x17\n" +
 	"\async_id\x18\x01 \x01(\x06R\x06syncId\x12\x17\n" +
 	"\aseen_ms\x18\x02 \x01(\x03R\x06seenMs\x12\x1a\n" +
-	"\bproblems\x18\x03 \x03(\tR\bproblems\"`\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"\x8d\x01\n" +
 	"\aCrashes\x12)\n" +
 	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\x12*\n" +
-	"\x11canary_drained_ms\x18\x02 \x01(\x03R\x0fcanaryDrainedMs\"x\n" +
+	"\x11canary_drained_ms\x18\x02 \x01(\x03R\x0fcanaryDrainedMs\x12+\n" +
+	"\bstarting\x18\x03 \x03(\v2\x0f.state.v1.CrashR\bstarting\"\x90\x01\n" +
 	"\x05Crash\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
-	"instanceId\"2\n" +
+	"instanceId\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"E\n" +
+	"\x0eVariantHistory\x123\n" +
+	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\"\xca\x03\n" +
+	"\rVariantRecord\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
+	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
+	"\aoutcome\x18\x03 \x01(\x0e2\x1e.dona.v1.VariantStatus.OutcomeR\aoutcome\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x04 \x01(\tR\trolloutId\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x18\n" +
+	"\ablocker\x18\x06 \x01(\tR\ablocker\x12\x1d\n" +
+	"\n" +
+	"standby_ms\x18\a \x01(\x03R\tstandbyMs\x12\x1b\n" +
+	"\tretire_ms\x18\b \x01(\x03R\bretireMs\x120\n" +
+	"\x14min_capacity_percent\x18\t \x01(\rR\x12minCapacityPercent\x12\x17\n" +
+	"\aseen_ms\x18\n" +
+	" \x01(\x03R\x06seenMs\"X\n" +
+	"\x05Stage\x12\x15\n" +
+	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
+	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
+	"\rSTAGE_RETIRED\x10\x03\"2\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\"Z\n" +
 	"\aWeights\x120\n" +
@@ -1465,55 +1737,64 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_state_v1_service_proto_goTypes = []any{
-	(*ServiceHead)(nil),        // 0: state.v1.ServiceHead
-	(*ServiceList)(nil),        // 1: state.v1.ServiceList
-	(*EndpointCalls)(nil),      // 2: state.v1.EndpointCalls
-	(*ExposureWindow)(nil),     // 3: state.v1.ExposureWindow
-	(*ExposureTally)(nil),      // 4: state.v1.ExposureTally
-	(*Cell)(nil),               // 5: state.v1.Cell
-	(*EndpointState)(nil),      // 6: state.v1.EndpointState
-	(*LastResortState)(nil),    // 7: state.v1.LastResortState
-	(*SilentEndpoint)(nil),     // 8: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),       // 9: state.v1.AddressOwner
-	(*SyncSource)(nil),         // 10: state.v1.SyncSource
-	(*Crashes)(nil),            // 11: state.v1.Crashes
-	(*Crash)(nil),              // 12: state.v1.Crash
-	(*FlagState)(nil),          // 13: state.v1.FlagState
-	(*Weights)(nil),            // 14: state.v1.Weights
-	(*Quarantine)(nil),         // 15: state.v1.Quarantine
-	(*QuarantinedVariant)(nil), // 16: state.v1.QuarantinedVariant
-	(*Policy)(nil),             // 17: state.v1.Policy
-	(*PlanState)(nil),          // 18: state.v1.PlanState
-	(*Planning)(nil),           // 19: state.v1.Planning
-	nil,                        // 20: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),             // 21: dona.v1.Reason
-	(*v1.Endpoint)(nil),        // 22: dona.v1.Endpoint
-	(*v1.FlagRule)(nil),        // 23: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),   // 24: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),   // 25: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),            // 26: dona.v1.Plan
+	(VariantRecord_Stage)(0),      // 0: state.v1.VariantRecord.Stage
+	(*ServiceHead)(nil),           // 1: state.v1.ServiceHead
+	(*ServiceList)(nil),           // 2: state.v1.ServiceList
+	(*EndpointCalls)(nil),         // 3: state.v1.EndpointCalls
+	(*ExposureWindow)(nil),        // 4: state.v1.ExposureWindow
+	(*ExposureTally)(nil),         // 5: state.v1.ExposureTally
+	(*Cell)(nil),                  // 6: state.v1.Cell
+	(*EndpointState)(nil),         // 7: state.v1.EndpointState
+	(*LastResortState)(nil),       // 8: state.v1.LastResortState
+	(*SilentEndpoint)(nil),        // 9: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),          // 10: state.v1.AddressOwner
+	(*SyncSource)(nil),            // 11: state.v1.SyncSource
+	(*Crashes)(nil),               // 12: state.v1.Crashes
+	(*Crash)(nil),                 // 13: state.v1.Crash
+	(*VariantHistory)(nil),        // 14: state.v1.VariantHistory
+	(*VariantRecord)(nil),         // 15: state.v1.VariantRecord
+	(*FlagState)(nil),             // 16: state.v1.FlagState
+	(*Weights)(nil),               // 17: state.v1.Weights
+	(*Quarantine)(nil),            // 18: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),    // 19: state.v1.QuarantinedVariant
+	(*Policy)(nil),                // 20: state.v1.Policy
+	(*PlanState)(nil),             // 21: state.v1.PlanState
+	(*Planning)(nil),              // 22: state.v1.Planning
+	nil,                           // 23: state.v1.EndpointState.LabelsEntry
+	(v1.Reason)(0),                // 24: dona.v1.Reason
+	(*v1.Endpoint)(nil),           // 25: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0), // 26: dona.v1.VariantStatus.Outcome
+	(*v1.FlagRule)(nil),           // 27: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),      // 28: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 29: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 30: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
-	5,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
-	4,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	21, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	22, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	20, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	8,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	22, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	12, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	23, // 8: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	24, // 9: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	16, // 10: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	25, // 11: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	26, // 12: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
+	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
+	24, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	25, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	23, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	25, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	13, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	13, // 8: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	15, // 9: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	0,  // 10: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	26, // 11: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	27, // 12: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	28, // 13: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	19, // 14: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	29, // 15: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	30, // 16: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1526,13 +1807,14 @@ func file_state_v1_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   21,
+			NumEnums:      1,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_state_v1_service_proto_goTypes,
 		DependencyIndexes: file_state_v1_service_proto_depIdxs,
+		EnumInfos:         file_state_v1_service_proto_enumTypes,
 		MessageInfos:      file_state_v1_service_proto_msgTypes,
 	}.Build()
 	File_state_v1_service_proto = out.File
