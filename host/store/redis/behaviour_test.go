@@ -462,7 +462,8 @@ func TestReasons(t *testing.T) {
 			return nil
 		}))
 		server.Do("CONFIG", "SET", "maxmemory", "0")
-		must(t, put(s, store.Hard, "k", "w"))
+		// The store may have measured the full server, and learns of the change at its next probe.
+		redistest.Await(t, "a write succeeds", func() bool { return put(s, store.Hard, "k", "w") == nil })
 	})
 	t.Run("wrong type", func(t *testing.T) {
 		server := redistest.Start(t, redistest.Safe...)
