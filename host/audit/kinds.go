@@ -35,6 +35,7 @@ var kinds = func() map[string][]string {
 		"rollout.rollback":   rolloutKeys,
 		"rollout.abort":      rolloutKeys,
 		"rollout.supersede":  rolloutKeys,
+		"variant.retire":     "variant reason",
 		"quarantine.lift":    "variant reason",
 		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters",
 		"endpoint.register":  endpointKeys,
