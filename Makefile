@@ -11,14 +11,14 @@ BUF_VER := 1.75.0
 TOOL    := $(GO) tool -modfile=.ci/tools/go.mod
 
 # .ci/install puts programs in these directories.
-export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin
+export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin:$(CURDIR)/$(CACHE)/debian/bin
 
 # golangci-lint caches absolute paths. A cache shared with another checkout makes
 # it read that checkout's nolint comments, or miss them if it was deleted.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git gunicorn ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
