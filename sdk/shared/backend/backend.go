@@ -26,6 +26,10 @@ type Server struct {
 	Headers                               map[string]string
 	SecretHeaders                         []string // the names in Headers with confidential values
 	CAFile, CertFile, KeyFile, ServerName string
+
+	Name   string  `json:",omitempty"` // if set, only queries with this name use the server
+	SigV4  *SigV4  `json:",omitempty"`
+	OAuth2 *OAuth2 `json:",omitempty"`
 }
 
 // Secrets lists the values that must not appear in output.
@@ -33,6 +37,12 @@ func (s Server) Secrets() []string {
 	secrets := []string{s.Password, s.BearerToken}
 	if s.Password != "" {
 		secrets = append(secrets, base64.StdEncoding.EncodeToString([]byte(s.Username+":"+s.Password)))
+	}
+	if s.SigV4 != nil {
+		secrets = append(secrets, s.SigV4.AccessKey, s.SigV4.SecretKey, s.SigV4.SessionToken)
+	}
+	if s.OAuth2 != nil {
+		secrets = append(secrets, s.OAuth2.ClientSecret, s.OAuth2.ServiceAccount)
 	}
 	for _, name := range s.SecretHeaders {
 		_, withoutScheme, _ := strings.Cut(s.Headers[name], " ")
@@ -76,6 +86,8 @@ func (s Server) Transport() (http.RoundTripper, error) {
 		return nil, errors.New("TLS settings require an https:// url")
 	case basic && s.BearerToken != "":
 		return nil, errors.New("set either username and password, or bearer_token")
+	case s.SigV4 != nil && s.OAuth2 != nil, (s.SigV4 != nil || s.OAuth2 != nil) && (basic || s.BearerToken != ""):
+		return nil, errors.New("set only one of username and password, bearer_token, sigv4 and oauth2")
 	case !httpguts.ValidHeaderFieldValue(s.BearerToken):
 		return nil, errors.New("bearer_token must be one line")
 	case basic:
@@ -90,5 +102,27 @@ func (s Server) Transport() (http.RoundTripper, error) {
 		}
 		c.HTTPHeaders.Headers[name] = config.Header{Secrets: []config.Secret{config.Secret(value)}}
 	}
-	return config.NewRoundTripperFromConfig(c, "analysis")
+	if s.SigV4 == nil && s.OAuth2 == nil {
+		return config.NewRoundTripperFromConfig(c, "analysis")
+	}
+	// The headers are added first, because a signature covers them.
+	headers := c.HTTPHeaders
+	c.HTTPHeaders = nil
+	next, err := config.NewRoundTripperFromConfig(c, "analysis")
+	if err != nil {
+		return nil, err
+	}
+	if s.SigV4 != nil {
+		next, err = s.SigV4.transport(next)
+	} else {
+		next, err = s.OAuth2.transport(next)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return config.NewHeadersRoundTripper(headers, next), nil
 }
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
