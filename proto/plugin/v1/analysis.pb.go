@@ -28,21 +28,26 @@ type EvaluateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
 	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`    // empty in a preflight
-	Query         *v1.AnalysisQuery      `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`                             // query text, thresholds and timeout
+	Query         *v1.AnalysisQuery      `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`                             // query text with its placeholders expanded, thresholds and timeout
 	Service       string                 `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	CanaryVariant string                 `protobuf:"bytes,5,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
 	StableVariant string                 `protobuf:"bytes,6,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	StepIndex     uint32                 `protobuf:"varint,7,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`       // starts at 0
-	StepPercent   uint32                 `protobuf:"varint,8,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"` // the canary's share of traffic, rounded down
-	StepStartedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=step_started_at,json=stepStartedAt,proto3" json:"step_started_at,omitempty"`
-	Canary        *Window                `protobuf:"bytes,10,opt,name=canary,proto3" json:"canary,omitempty"` // calls since the step began
-	Stable        *Window                `protobuf:"bytes,11,opt,name=stable,proto3" json:"stable,omitempty"` // calls in the same period
-	State         []byte                 `protobuf:"bytes,12,opt,name=state,proto3" json:"state,omitempty"`   // state from this query's previous reply
+	StepIndex     uint32                 `protobuf:"varint,7,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`              // starts at 0
+	StepPercent   uint32                 `protobuf:"varint,8,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`        // the canary's share of traffic, rounded down
+	StepStartedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=step_started_at,json=stepStartedAt,proto3" json:"step_started_at,omitempty"` // before the first step: the start of the rollout
+	Canary        *Window                `protobuf:"bytes,10,opt,name=canary,proto3" json:"canary,omitempty"`                                     // calls since the step began
+	Stable        *Window                `protobuf:"bytes,11,opt,name=stable,proto3" json:"stable,omitempty"`                                     // calls in the same period
+	State         []byte                 `protobuf:"bytes,12,opt,name=state,proto3" json:"state,omitempty"`                                       // state from this query's previous reply
 	// A trial before the rollout exists, sent only to plugins with the capability
 	// "preflight". The host reads only invalid_query and detail from the reply.
-	Preflight     bool `protobuf:"varint,13,opt,name=preflight,proto3" json:"preflight,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Preflight bool `protobuf:"varint,13,opt,name=preflight,proto3" json:"preflight,omitempty"`
+	// HOST:PORT of the eligible endpoints, at most 256 of each variant. A check that runs
+	// once gets at least one address of the canary.
+	CanaryAddresses []string             `protobuf:"bytes,14,rep,name=canary_addresses,json=canaryAddresses,proto3" json:"canary_addresses,omitempty"`
+	StableAddresses []string             `protobuf:"bytes,15,rep,name=stable_addresses,json=stableAddresses,proto3" json:"stable_addresses,omitempty"`
+	StepDuration    *durationpb.Duration `protobuf:"bytes,16,opt,name=step_duration,json=stepDuration,proto3" json:"step_duration,omitempty"` // the step's minimum duration
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *EvaluateRequest) Reset() {
@@ -164,6 +169,27 @@ func (x *EvaluateRequest) GetPreflight() bool {
 		return x.Preflight
 	}
 	return false
+}
+
+func (x *EvaluateRequest) GetCanaryAddresses() []string {
+	if x != nil {
+		return x.CanaryAddresses
+	}
+	return nil
+}
+
+func (x *EvaluateRequest) GetStableAddresses() []string {
+	if x != nil {
+		return x.StableAddresses
+	}
+	return nil
+}
+
+func (x *EvaluateRequest) GetStepDuration() *durationpb.Duration {
+	if x != nil {
+		return x.StepDuration
+	}
+	return nil
 }
 
 // The calls to one variant that clients reported to the hosts.
@@ -353,7 +379,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf7\x03\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8d\x05\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -371,7 +397,10 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	" \x01(\v2\x11.plugin.v1.WindowR\x06canary\x12)\n" +
 	"\x06stable\x18\v \x01(\v2\x11.plugin.v1.WindowR\x06stable\x12\x14\n" +
 	"\x05state\x18\f \x01(\fR\x05state\x12\x1c\n" +
-	"\tpreflight\x18\r \x01(\bR\tpreflight\"o\n" +
+	"\tpreflight\x18\r \x01(\bR\tpreflight\x12)\n" +
+	"\x10canary_addresses\x18\x0e \x03(\tR\x0fcanaryAddresses\x12)\n" +
+	"\x10stable_addresses\x18\x0f \x03(\tR\x0fstableAddresses\x12>\n" +
+	"\rstep_duration\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\fstepDuration\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
@@ -412,23 +441,24 @@ var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*EvaluateReply)(nil),         // 2: plugin.v1.EvaluateReply
 	(*v1.AnalysisQuery)(nil),      // 3: dona.v1.AnalysisQuery
 	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
-	(v1.Verdict)(0),               // 5: dona.v1.Verdict
-	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
+	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
+	(v1.Verdict)(0),               // 6: dona.v1.Verdict
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
 	3, // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
 	4, // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
 	1, // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
 	1, // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
-	5, // 4: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	6, // 5: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	0, // 6: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	2, // 7: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	7, // [7:8] is the sub-list for method output_type
-	6, // [6:7] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	5, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
+	6, // 5: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	5, // 6: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	0, // 7: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	2, // 8: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	8, // [8:9] is the sub-list for method output_type
+	7, // [7:8] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }

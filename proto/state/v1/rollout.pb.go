@@ -63,6 +63,11 @@ type Rollout struct {
 	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
 	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
 	TimeUpMs            int64                   `protobuf:"varint,38,opt,name=time_up_ms,json=timeUpMs,proto3" json:"time_up_ms,omitempty"`                      // store clock, when a tick first found the step's duration served; 0 = not yet
+	CrashesSinceMs      int64                   `protobuf:"varint,39,opt,name=crashes_since_ms,json=crashesSinceMs,proto3" json:"crashes_since_ms,omitempty"`    // store clock, from when the canary's crashes count; 0 = created_ms
+	CapacityWaitMs      uint64                  `protobuf:"varint,40,opt,name=capacity_wait_ms,json=capacityWaitMs,proto3" json:"capacity_wait_ms,omitempty"`    // time waited for capacity since the last canary endpoint arrived
+	CapacitySeen        uint32                  `protobuf:"varint,41,opt,name=capacity_seen,json=capacitySeen,proto3" json:"capacity_seen,omitempty"`            // most canary endpoints seen during that wait
+	CapacityWaived      bool                    `protobuf:"varint,42,opt,name=capacity_waived,json=capacityWaived,proto3" json:"capacity_waived,omitempty"`      // the wait has expired, and later steps do not wait
+	ReadyForTests       bool                    `protobuf:"varint,43,opt,name=ready_for_tests,json=readyForTests,proto3" json:"ready_for_tests,omitempty"`       // PENDING, and the canary has the capacity for its first step
 	VerifyAfterUnix     int64                   `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
 	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
 	WithdrawnShare      uint32                  `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
@@ -367,6 +372,41 @@ func (x *Rollout) GetTimeUpMs() int64 {
 	return 0
 }
 
+func (x *Rollout) GetCrashesSinceMs() int64 {
+	if x != nil {
+		return x.CrashesSinceMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetCapacityWaitMs() uint64 {
+	if x != nil {
+		return x.CapacityWaitMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetCapacitySeen() uint32 {
+	if x != nil {
+		return x.CapacitySeen
+	}
+	return 0
+}
+
+func (x *Rollout) GetCapacityWaived() bool {
+	if x != nil {
+		return x.CapacityWaived
+	}
+	return false
+}
+
+func (x *Rollout) GetReadyForTests() bool {
+	if x != nil {
+		return x.ReadyForTests
+	}
+	return false
+}
+
 func (x *Rollout) GetVerifyAfterUnix() int64 {
 	if x != nil {
 		return x.VerifyAfterUnix
@@ -555,18 +595,20 @@ func (x *OpenReport) GetCalls() []*v1.OpenCalls {
 // svc/<service>/counts: what the reports of one step add up to. A record of
 // another rollout or step reads as empty.
 type StepCounts struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	RolloutId      string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
-	StepIndex      uint32                 `protobuf:"varint,2,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	WeightsVersion uint64                 `protobuf:"varint,3,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`
-	Canary         *Histogram             `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`
-	Stable         *Histogram             `protobuf:"bytes,5,opt,name=stable,proto3" json:"stable,omitempty"`
-	LateCanary     *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
-	LateStable     *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
-	EarlierStable  *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"` // sum of the earlier steps
-	Callers        []*CallerCounts        `protobuf:"bytes,9,rep,name=callers,proto3" json:"callers,omitempty"`                                  // of canary and late_canary; only the 16 worst
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId       string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
+	StepIndex       uint32                 `protobuf:"varint,2,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	WeightsVersion  uint64                 `protobuf:"varint,3,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`
+	Canary          *Histogram             `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`
+	Stable          *Histogram             `protobuf:"bytes,5,opt,name=stable,proto3" json:"stable,omitempty"`
+	LateCanary      *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
+	LateStable      *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
+	EarlierStable   *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"`             // sum of the earlier steps
+	Callers         []*CallerCounts        `protobuf:"bytes,9,rep,name=callers,proto3" json:"callers,omitempty"`                                              // of canary and late_canary; only the 16 worst
+	WarmupEndUnixMs int64                  `protobuf:"varint,10,opt,name=warmup_end_unix_ms,json=warmupEndUnixMs,proto3" json:"warmup_end_unix_ms,omitempty"` // wall clock; 0 = no warm-up has started. Carried over from earlier steps.
+	Routes          []*RouteCounts         `protobuf:"bytes,11,rep,name=routes,proto3" json:"routes,omitempty"`                                               // carried over from earlier steps
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StepCounts) Reset() {
@@ -662,6 +704,165 @@ func (x *StepCounts) GetCallers() []*CallerCounts {
 	return nil
 }
 
+func (x *StepCounts) GetWarmupEndUnixMs() int64 {
+	if x != nil {
+		return x.WarmupEndUnixMs
+	}
+	return 0
+}
+
+func (x *StepCounts) GetRoutes() []*RouteCounts {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+// The calls of one declared route or gRPC method.
+type RouteCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Step          *VariantCounts         `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
+	Total         *VariantCounts         `protobuf:"bytes,3,opt,name=total,proto3" json:"total,omitempty"`                                  // of the rollout, including this step
+	LogEvidence   float64                `protobuf:"fixed64,4,opt,name=log_evidence,json=logEvidence,proto3" json:"log_evidence,omitempty"` // from earlier steps, that the canary is worse than stable
+	Served        uint64                 `protobuf:"varint,5,opt,name=served,proto3" json:"served,omitempty"`                               // a gRPC method: calls with the status OK
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteCounts) Reset() {
+	*x = RouteCounts{}
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteCounts) ProtoMessage() {}
+
+func (x *RouteCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteCounts.ProtoReflect.Descriptor instead.
+func (*RouteCounts) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RouteCounts) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RouteCounts) GetStep() *VariantCounts {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *RouteCounts) GetTotal() *VariantCounts {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *RouteCounts) GetLogEvidence() float64 {
+	if x != nil {
+		return x.LogEvidence
+	}
+	return 0
+}
+
+func (x *RouteCounts) GetServed() uint64 {
+	if x != nil {
+		return x.Served
+	}
+	return 0
+}
+
+type VariantCounts struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	CanaryRequests uint64                 `protobuf:"varint,1,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
+	CanaryErrors   uint64                 `protobuf:"varint,2,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	StableRequests uint64                 `protobuf:"varint,3,opt,name=stable_requests,json=stableRequests,proto3" json:"stable_requests,omitempty"`
+	StableErrors   uint64                 `protobuf:"varint,4,opt,name=stable_errors,json=stableErrors,proto3" json:"stable_errors,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *VariantCounts) Reset() {
+	*x = VariantCounts{}
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VariantCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VariantCounts) ProtoMessage() {}
+
+func (x *VariantCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VariantCounts.ProtoReflect.Descriptor instead.
+func (*VariantCounts) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *VariantCounts) GetCanaryRequests() uint64 {
+	if x != nil {
+		return x.CanaryRequests
+	}
+	return 0
+}
+
+func (x *VariantCounts) GetCanaryErrors() uint64 {
+	if x != nil {
+		return x.CanaryErrors
+	}
+	return 0
+}
+
+func (x *VariantCounts) GetStableRequests() uint64 {
+	if x != nil {
+		return x.StableRequests
+	}
+	return 0
+}
+
+func (x *VariantCounts) GetStableErrors() uint64 {
+	if x != nil {
+		return x.StableErrors
+	}
+	return 0
+}
+
 // What one caller service reported about the canary.
 type CallerCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -676,7 +877,7 @@ type CallerCounts struct {
 
 func (x *CallerCounts) Reset() {
 	*x = CallerCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +889,7 @@ func (x *CallerCounts) String() string {
 func (*CallerCounts) ProtoMessage() {}
 
 func (x *CallerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +902,7 @@ func (x *CallerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerCounts.ProtoReflect.Descriptor instead.
 func (*CallerCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CallerCounts) GetCaller() string {
@@ -749,7 +950,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +962,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +975,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Window) GetBuckets() []*Bucket {
@@ -794,7 +995,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +1007,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +1020,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Bucket) GetSecond() int64 {
@@ -848,7 +1049,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +1061,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +1074,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Histogram) GetRequests() uint64 {
@@ -914,14 +1115,15 @@ type QueryRun struct {
 	DueMs         int64                  `protobuf:"varint,4,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`             // store clock: the next evaluation, or the expiry of one in flight
 	Failures      uint32                 `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                    // consecutive
 	Result        *QueryResult           `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`
-	EarliestMs    int64                  `protobuf:"varint,7,opt,name=earliest_ms,json=earliestMs,proto3" json:"earliest_ms,omitempty"` // store clock: like due_ms, but ignoring the interval; for a step's final measurement
+	EarliestMs    int64                  `protobuf:"varint,7,opt,name=earliest_ms,json=earliestMs,proto3" json:"earliest_ms,omitempty"`            // store clock: like due_ms, but ignoring the interval; for a step's final measurement
+	RunningUnixMs int64                  `protobuf:"varint,8,opt,name=running_unix_ms,json=runningUnixMs,proto3" json:"running_unix_ms,omitempty"` // start of a run-once check in flight, whose owner keeps extending due_ms; 0 = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueryRun) Reset() {
 	*x = QueryRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1135,7 @@ func (x *QueryRun) String() string {
 func (*QueryRun) ProtoMessage() {}
 
 func (x *QueryRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1148,7 @@ func (x *QueryRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRun.ProtoReflect.Descriptor instead.
 func (*QueryRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *QueryRun) GetRolloutId() string {
@@ -998,6 +1200,13 @@ func (x *QueryRun) GetEarliestMs() int64 {
 	return 0
 }
 
+func (x *QueryRun) GetRunningUnixMs() int64 {
+	if x != nil {
+		return x.RunningUnixMs
+	}
+	return 0
+}
+
 type QueryResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
@@ -1019,7 +1228,7 @@ type QueryResult struct {
 
 func (x *QueryResult) Reset() {
 	*x = QueryResult{}
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1240,7 @@ func (x *QueryResult) String() string {
 func (*QueryResult) ProtoMessage() {}
 
 func (x *QueryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1253,7 @@ func (x *QueryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResult.ProtoReflect.Descriptor instead.
 func (*QueryResult) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QueryResult) GetHostId() string {
@@ -1142,7 +1351,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x96\r\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xe0\x0e\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1191,7 +1400,12 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0ebuiltin_checks\x18$ \x03(\v2\x17.dona.v1.AnalysisResultR\rbuiltinChecks\x12 \n" +
 	"\vinterrupted\x18% \x01(\bR\vinterrupted\x12\x1c\n" +
 	"\n" +
-	"time_up_ms\x18& \x01(\x03R\btimeUpMs\x12*\n" +
+	"time_up_ms\x18& \x01(\x03R\btimeUpMs\x12(\n" +
+	"\x10crashes_since_ms\x18' \x01(\x03R\x0ecrashesSinceMs\x12(\n" +
+	"\x10capacity_wait_ms\x18( \x01(\x04R\x0ecapacityWaitMs\x12#\n" +
+	"\rcapacity_seen\x18) \x01(\rR\fcapacitySeen\x12'\n" +
+	"\x0fcapacity_waived\x18* \x01(\bR\x0ecapacityWaived\x12&\n" +
+	"\x0fready_for_tests\x18+ \x01(\bR\rreadyForTests\x12*\n" +
 	"\x11verify_after_unix\x182 \x01(\x03R\x0fverifyAfterUnix\x12\x1e\n" +
 	"\n" +
 	"reinstated\x183 \x01(\bR\n" +
@@ -1208,7 +1422,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\breporter\x18\x01 \x01(\tR\breporter\x12\x1f\n" +
 	"\vreceived_ms\x18\x02 \x01(\x03R\n" +
 	"receivedMs\x12(\n" +
-	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xa7\x03\n" +
+	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\x83\x04\n" +
 	"\n" +
 	"StepCounts\x12\x1d\n" +
 	"\n" +
@@ -1223,7 +1437,21 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\vlate_stable\x18\a \x01(\v2\x13.state.v1.HistogramR\n" +
 	"lateStable\x12:\n" +
 	"\x0eearlier_stable\x18\b \x01(\v2\x13.state.v1.HistogramR\rearlierStable\x120\n" +
-	"\acallers\x18\t \x03(\v2\x16.state.v1.CallerCountsR\acallers\"\x99\x01\n" +
+	"\acallers\x18\t \x03(\v2\x16.state.v1.CallerCountsR\acallers\x12+\n" +
+	"\x12warmup_end_unix_ms\x18\n" +
+	" \x01(\x03R\x0fwarmupEndUnixMs\x12-\n" +
+	"\x06routes\x18\v \x03(\v2\x15.state.v1.RouteCountsR\x06routes\"\xb8\x01\n" +
+	"\vRouteCounts\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
+	"\x04step\x18\x02 \x01(\v2\x17.state.v1.VariantCountsR\x04step\x12-\n" +
+	"\x05total\x18\x03 \x01(\v2\x17.state.v1.VariantCountsR\x05total\x12!\n" +
+	"\flog_evidence\x18\x04 \x01(\x01R\vlogEvidence\x12\x16\n" +
+	"\x06served\x18\x05 \x01(\x04R\x06served\"\xab\x01\n" +
+	"\rVariantCounts\x12'\n" +
+	"\x0fcanary_requests\x18\x01 \x01(\x04R\x0ecanaryRequests\x12#\n" +
+	"\rcanary_errors\x18\x02 \x01(\x04R\fcanaryErrors\x12'\n" +
+	"\x0fstable_requests\x18\x03 \x01(\x04R\x0estableRequests\x12#\n" +
+	"\rstable_errors\x18\x04 \x01(\x04R\fstableErrors\"\x99\x01\n" +
 	"\fCallerCounts\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -1242,7 +1470,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x16\n" +
 	"\x06counts\x18\x03 \x03(\x04R\x06counts\x12\x1c\n" +
-	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\xe1\x01\n" +
+	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\x89\x02\n" +
 	"\bQueryRun\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x14\n" +
@@ -1253,7 +1481,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\bfailures\x18\x05 \x01(\rR\bfailures\x12-\n" +
 	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\x12\x1f\n" +
 	"\vearliest_ms\x18\a \x01(\x03R\n" +
-	"earliestMs\"\xf7\x02\n" +
+	"earliestMs\x12&\n" +
+	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xf7\x02\n" +
 	"\vQueryResult\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -1284,51 +1513,56 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
 	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
 	(*OpenReports)(nil),            // 2: state.v1.OpenReports
 	(*OpenReport)(nil),             // 3: state.v1.OpenReport
 	(*StepCounts)(nil),             // 4: state.v1.StepCounts
-	(*CallerCounts)(nil),           // 5: state.v1.CallerCounts
-	(*Window)(nil),                 // 6: state.v1.Window
-	(*Bucket)(nil),                 // 7: state.v1.Bucket
-	(*Histogram)(nil),              // 8: state.v1.Histogram
-	(*QueryRun)(nil),               // 9: state.v1.QueryRun
-	(*QueryResult)(nil),            // 10: state.v1.QueryResult
-	(*v1.StartRolloutRequest)(nil), // 11: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 12: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 13: dona.v1.AnalysisResult
-	(*v1.OpenCalls)(nil),           // 14: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 15: dona.v1.Verdict
+	(*RouteCounts)(nil),            // 5: state.v1.RouteCounts
+	(*VariantCounts)(nil),          // 6: state.v1.VariantCounts
+	(*CallerCounts)(nil),           // 7: state.v1.CallerCounts
+	(*Window)(nil),                 // 8: state.v1.Window
+	(*Bucket)(nil),                 // 9: state.v1.Bucket
+	(*Histogram)(nil),              // 10: state.v1.Histogram
+	(*QueryRun)(nil),               // 11: state.v1.QueryRun
+	(*QueryResult)(nil),            // 12: state.v1.QueryResult
+	(*v1.StartRolloutRequest)(nil), // 13: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 14: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 15: dona.v1.AnalysisResult
+	(*v1.OpenCalls)(nil),           // 16: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 17: dona.v1.Verdict
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	11, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	12, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	12, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	13, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	12, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	13, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	14, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	14, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	15, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	14, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	13, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	15, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
 	3,  // 8: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	14, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	8,  // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	8,  // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	8,  // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	8,  // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	8,  // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	5,  // 15: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	7,  // 16: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	8,  // 17: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	10, // 18: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	15, // 19: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	16, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	10, // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	10, // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	10, // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	10, // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	10, // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	7,  // 15: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	5,  // 16: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	6,  // 17: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	6,  // 18: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	9,  // 19: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	10, // 20: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	12, // 21: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	17, // 22: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -1342,7 +1576,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
