@@ -49,7 +49,9 @@ const (
 	QueryTimeoutMS  = 5_000 // Deprecated: use MaxQueryTimeoutMS.
 
 	MaxQueryTimeoutMS       = 60_000
+	MaxTestTimeoutMS        = 30 * 60_000 // of a check that runs once
 	MaxQueryIntervalSeconds = 3600
+	RolloutRoutes           = 16
 
 	ReasonLen       = 4 << 10
 	TargetingRules  = 100   // as sdk/dona/match has it

@@ -1,7 +1,8 @@
 package limits
 
 import (
-	"cmp"
+	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,17 +15,16 @@ import (
 const (
 	thresholdGate  = "threshold"
 	sequentialGate = "sequential"
-	defaultGate    = thresholdGate
 )
 
 // RolloutSetting defines one setting of a rollout for the CLI, service files and the host.
 type RolloutSetting struct {
 	Field string // in StartRolloutRequest
 	Key   string // under "rollout" in a service file
-	Flag  string // of dona rollout start and dona deploy start
+	Flag  string // of dona rollout start and dona deploy start; empty if only files have the setting
 
 	// Value points to the field. The CLI, service files and the host handle *bool, *uint32,
-	// **uint32, *float64 and *[]string by type, and steps, gate and max_error by Key.
+	// **uint32, *float64 and *[]string by type, and steps, routes, gate and max_error by Key.
 	Value    any
 	Unit     time.Duration // of the field, if it is a duration
 	Min, Max float64       // in the field's unit, or the length of a list; Min is for *float64
@@ -46,6 +46,9 @@ type RolloutSetting struct {
 func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 	const maxStatuses = 32
 	return []RolloutSetting{{
+		Field: "auto", Key: "auto", Value: &r.Auto,
+		Description: "Roll out each new variant when it registers.",
+	}, {
 		Field: "schedule", Key: "steps", Flag: "steps", Value: &r.Schedule, Max: RolloutSteps, Default: "5,25,50,100", ClientDefault: true,
 		Usage:       "increasing canary percentages that end at 100, each as PERCENT[:DURATION][:approve]",
 		Description: "Increasing canary percentages that end at 100. Default: %s.",
@@ -54,9 +57,9 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "default step duration, in whole seconds",
 		Description: "Duration of each step. Default: %s.",
 	}, {
-		Key: "gate", Flag: "gate", Choices: []string{thresholdGate, sequentialGate}, Default: defaultGate, // see SelectGate
+		Key: "gate", Flag: "gate", Choices: []string{thresholdGate, sequentialGate}, Default: thresholdGate, // see SelectGate
 		Usage:       "error rate test: threshold, or sequential (recommended)",
-		Description: "Error rate test. Default: %s; sequential is recommended.",
+		Description: "Error rate test. Default: sequential (recommended) with auto, otherwise %s.",
 	}, {
 		Field: "max_error_percent", Key: "max_error", Flag: "max-error", Value: &r.MaxErrorPercent, Default: "5", ClientDefault: true, Safeguard: true,
 		Usage:       "error rate limit in `percent`",
@@ -65,6 +68,18 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "min_requests", Key: "min_requests", Flag: "min-requests", Value: &r.MinRequests, Max: MaxMinRequests, Default: "20", ClientDefault: true,
 		Usage:       "canary requests required in each step",
 		Description: "Canary requests required in each step. Default: %s.",
+	}, {
+		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
+		Usage:       "the service gets no requests: decide on queries or approvals alone",
+		Description: "The service gets no requests: decide on queries or approvals alone.",
+	}, {
+		Field: "warmup_seconds", Key: "warmup", Flag: "warmup", Value: &r.WarmupSeconds, Unit: time.Second, Max: MaxStepSeconds,
+		Usage:       "time after the canary's first call during which the built-in checks ignore its calls",
+		Description: "The built-in checks ignore the canary's calls for this long after its first one.",
+	}, {
+		Field: "routes", Key: "routes", Flag: "route", Value: &r.Routes, Max: RolloutRoutes, Safeguard: true,
+		Usage:       "NAME=[METHOD ]/PREFIX, requests that are also checked separately; repeatable",
+		Description: "Requests that are also checked separately, each as NAME=[METHOD ]/PREFIX.",
 	}, {
 		Field: "max_latency_ms", Key: "max_latency", Flag: "max-latency", Value: &r.MaxLatencyMs, Unit: time.Millisecond, Max: 3_600_000, Safeguard: true,
 		Usage:       "latency limit at --latency-percentile",
@@ -106,10 +121,71 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "abort the rollout at the progress deadline",
 		Description: "Abort the rollout at the progress deadline.",
 	}, {
+		Field: "min_capacity_percent", Key: "min_capacity", Flag: "min-capacity", Value: &r.MinCapacityPercent, Max: 100, Safeguard: true,
+		Usage:       "wait before each step until the canary has this `percent` of stable's endpoints, times its share (default 100, with a short wait)",
+		Description: "Wait before each step until the canary has this percentage of stable's endpoints, times its share. Default: 100, with a short wait unless auto is set.",
+	}, {
+		Field: "standby_seconds", Key: "standby", Flag: "standby", Value: &r.StandbySeconds, Unit: time.Second, Max: 30 * MaxStepSeconds,
+		Usage:       "retire the replaced variant this long after the promotion (default never)",
+		Description: "Retire the replaced variant this long after the promotion. Default: 10m with auto, otherwise never.",
+	}, {
 		Field: "reshuffle", Key: "reshuffle", Flag: "reshuffle", Value: &r.Reshuffle,
 		Usage:       "choose a different cohort of users for this rollout",
 		Description: "Choose a different cohort of users for each rollout. Default: true.",
 	}}
+}
+
+// DefaultTemplate returns the settings of a service file's empty rollout section: the
+// defaults of dona rollout start, except that it reshuffles.
+func DefaultTemplate() *donav1.StartRolloutRequest {
+	r := &donav1.StartRolloutRequest{Reshuffle: true}
+	for _, s := range RolloutSettings(r) {
+		if s.ClientDefault {
+			s.SetDefault()
+		}
+	}
+	return r
+}
+
+// AutomaticTemplate returns the settings of a rollout section that has only "auto: true".
+func AutomaticTemplate() *donav1.StartRolloutRequest {
+	r := DefaultTemplate()
+	r.Auto = true
+	SelectGate(r, "")
+	return r
+}
+
+// RolloutDetail lists the optional settings that r has, by field, for its audit entry.
+func RolloutDetail(r *donav1.StartRolloutRequest) map[string]string {
+	detail := map[string]string{}
+	for _, s := range RolloutSettings(r) {
+		if s.Value == nil || s.ClientDefault || reflect.ValueOf(s.Value).Elem().IsZero() {
+			continue
+		}
+		switch p := s.Value.(type) {
+		case *[]string:
+			detail[s.Field] = strings.Join(*p, ",")
+		case *[]*donav1.Route: // the prefixes could exceed the size of an entry
+			for _, route := range *p {
+				detail[s.Field] = strings.TrimPrefix(detail[s.Field]+","+route.GetName(), ",")
+			}
+		default:
+			detail[s.Field] = fmt.Sprint(reflect.Indirect(reflect.ValueOf(p).Elem()))
+		}
+	}
+	return detail
+}
+
+// ParseRoute reads NAME=[METHOD ]/PREFIX. The host validates the parts.
+func ParseRoute(text string) (*donav1.Route, error) {
+	name, target, _ := strings.Cut(text, "=")
+	method, path, found := strings.Cut(target, "/")
+	if !found {
+		return nil, fmt.Errorf("must be NAME=[METHOD ]/PREFIX, got %s", QuoteOrEmpty(text))
+	}
+	return &donav1.Route{
+		Name: strings.TrimSpace(name), Method: strings.ToUpper(strings.TrimSpace(method)), PathPrefix: "/" + strings.TrimRight(path, "/ "),
+	}, nil
 }
 
 // SetDefault stores Default in the field. It panics if Default does not fit the field.
@@ -150,14 +226,15 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// SelectGate applies one of the gate's Choices to r, or the default if gate is empty. It
-// returns the check of the sequential provider, if any, which replaces the threshold gate:
-// the one that r already has, or a new one. ok is false if gate contradicts that check.
+// SelectGate applies one of the gate's Choices to r, or the default if gate is empty, which
+// is sequential for an automatic rollout. It returns the check of the sequential provider,
+// if any, which replaces the threshold gate: the one that r already has, or a new one. ok
+// is false if gate contradicts that check.
 func SelectGate(r *donav1.StartRolloutRequest, gate string) (sequential *donav1.AnalysisQuery, ok bool) {
 	if i := slices.IndexFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return q.GetProvider() == sequentialGate }); i >= 0 {
 		return r.Analysis[i], gate != thresholdGate
 	}
-	if cmp.Or(gate, defaultGate) == sequentialGate {
+	if gate == sequentialGate || gate == "" && r.Auto {
 		sequential = &donav1.AnalysisQuery{Name: "error rate", Provider: sequentialGate, NoMaxValue: true}
 		r.Analysis = append(r.Analysis, sequential)
 	}

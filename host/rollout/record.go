@@ -30,6 +30,13 @@ const (
 	keptState = 1 << 10
 )
 
+// When a check runs.
+const (
+	continuous    = donav1.AnalysisQuery_WHEN_UNSPECIFIED
+	eachStep      = donav1.AnalysisQuery_WHEN_EACH_STEP
+	beforeTraffic = donav1.AnalysisQuery_WHEN_BEFORE_TRAFFIC
+)
+
 func providerOf(q *donav1.AnalysisQuery) string {
 	if q.GetProvider() == "" {
 		return defaultProvider

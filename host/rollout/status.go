@@ -47,7 +47,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: uint64(max(0, s.Dwell-s.unmeasured).Milliseconds()),
 		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors, CanaryCrashes: s.crashes,
 		CanaryAbandoned: total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.waiting(0), CanaryStreams: open.streams(),
-		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(),
+		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(), Automatic: r.GetSpec().GetAuto(),
 	}
 	for i, step := range r.GetSpec().GetSchedule() {
 		st.Schedule = append(st.Schedule, &donav1.RolloutStep{

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net/url"
@@ -62,7 +63,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := checkTolerances(at, q, len(req.GetSteps())+len(req.GetSchedule())); err != nil {
 			return err
 		}
-		if err := checkInterval(at, q, req); err != nil {
+		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkPlaceholders(at, q)); err != nil {
 			return err
 		}
 		if p := gateOf(req).limit(); limitFromGate(q) && (p == 0 || p > 99*perPercent) {
@@ -73,7 +74,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		}
 		names[q.GetName()] = i
 	}
-	return nil
+	return cmp.Or(checkRoutes(req.GetRoutes()), checkNoTraffic(req))
 }
 
 // checkInterval requires at least one measurement in each step that a query applies to.
@@ -130,8 +131,8 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if err := checkSource(at, provider, q); err != nil {
 		return err
 	}
-	if t := q.GetTimeoutMs(); t > limits.MaxQueryTimeoutMS {
-		return refusal.Field(at+".timeout_ms", "is %d: must be between 1 and %d, or 0 for the default of %d", t, limits.MaxQueryTimeoutMS, defaultTimeout.Milliseconds())
+	if t := q.GetTimeoutMs(); t > limits.MaxTestTimeoutMS || t > limits.MaxQueryTimeoutMS && q.GetWhen() == continuous {
+		return refusal.Field(at+".timeout_ms", "must be at most %d ms, or %d ms for a check that runs once, got %d", limits.MaxQueryTimeoutMS, limits.MaxTestTimeoutMS, t)
 	}
 	return checkBounds(at, q)
 }

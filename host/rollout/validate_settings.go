@@ -1,12 +1,19 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/placeholder"
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 const (
@@ -129,6 +136,78 @@ func checkTolerances(at string, q *donav1.AnalysisQuery, steps int) error {
 		}
 	}
 	return checkAtMost(bounds...)
+}
+
+// checkWhen rejects settings that contradict when a check runs, or that it is advisory.
+func checkWhen(at string, q *donav1.AnalysisQuery) error {
+	switch when, sequential := q.GetWhen(), providerOf(q) == sequentialProvider; {
+	case when != continuous && when != eachStep && when != beforeTraffic:
+		return refusal.Field(at+".when", "must be WHEN_EACH_STEP, WHEN_BEFORE_TRAFFIC or unset, got %d", when)
+	case sequential && when != continuous:
+		return refusal.Field(at+".when", "is not supported for the sequential provider, which replaces the error gate")
+	case sequential && q.GetAdvisory():
+		return refusal.Field(at+".advisory", "is not supported for the sequential provider, which replaces the error gate")
+	case when != continuous && q.GetIntervalSeconds() != 0:
+		return refusal.Field(at+".interval_seconds", "has no effect on a check that runs once")
+	case when == beforeTraffic && q.GetInitialDelaySeconds() != 0:
+		return refusal.Field(at+".initial_delay_seconds", "has no effect on a check that runs before traffic")
+	case when == beforeTraffic && q.GetSkipSteps() != 0:
+		return refusal.Field(at+".skip_steps", "has no effect on a check that runs before traffic")
+	}
+	return nil
+}
+
+func checkPlaceholders(at string, q *donav1.AnalysisQuery) error {
+	values := placeholder.Values(nil, time.Time{})
+	if _, err := placeholder.Expand(q.GetQuery(), values, nil); err != nil {
+		return refusal.Field(at+".query", "has an %v", err)
+	}
+	for _, key := range []string{"numerator", "denominator"} {
+		if _, err := placeholder.Expand(q.GetConfig().GetFields()[key].GetStringValue(), values, nil); err != nil && providerOf(q) == defaultProvider {
+			return refusal.Field(at+".config."+key, "has an %v", err)
+		}
+	}
+	return nil
+}
+
+var httpMethod = regexp.MustCompile(`^[A-Z-]{0,32}$`)
+
+func checkRoutes(routes []*donav1.Route) error {
+	if n := len(routes); n > limits.RolloutRoutes {
+		return refusal.Field("routes", "must have at most %d entries, got %d", limits.RolloutRoutes, n)
+	}
+	for i, r := range routes {
+		at := fmt.Sprintf("routes[%d]", i)
+		if err := cmp.Or(refusal.Check(at+".name", limits.Name(r.GetName())), refusal.Check(at+".path_prefix", ingress.CheckPrefix(r.GetPathPrefix()))); err != nil {
+			return err
+		}
+		if !httpMethod.MatchString(r.GetMethod()) {
+			return refusal.Field(at+".method", "must be an upper-case HTTP method such as POST, got %s", limits.Quote(r.GetMethod()))
+		}
+		// A prefix is not a pattern, and a route that never matches would check nothing.
+		if strings.ContainsAny(r.GetPathPrefix(), "*{") {
+			return refusal.Field(at+".path_prefix", "must not contain a wildcard: it already matches all paths below it, got %s", limits.Quote(r.GetPathPrefix()))
+		}
+		for _, other := range routes[:i] {
+			if other.GetName() == r.GetName() || other.GetMethod() == r.GetMethod() && other.GetPathPrefix() == r.GetPathPrefix() {
+				return refusal.Field(at, "has the same name or the same requests as route %s", limits.Quote(other.GetName()))
+			}
+		}
+	}
+	return nil
+}
+
+// checkNoTraffic rejects a rollout that would be promoted without any evidence.
+func checkNoTraffic(req *donav1.StartRolloutRequest) error {
+	decides := func(q *donav1.AnalysisQuery) bool { return !q.GetAdvisory() && providerOf(q) != sequentialProvider }
+	switch {
+	case !req.GetNoTraffic():
+	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
+		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
+	case !slices.ContainsFunc(req.GetAnalysis(), decides) && !slices.ContainsFunc(req.GetSchedule(), (*donav1.RolloutStep).GetApproval):
+		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval")
+	}
+	return nil
 }
 
 func checkWeights(req *donav1.SetWeightsRequest) error {

@@ -18,16 +18,7 @@ import (
 
 const maxStep = limits.MaxStepSeconds * time.Second
 
-// defaultTemplate has the defaults of dona rollout start, except that it reshuffles.
-func defaultTemplate() *donav1.StartRolloutRequest {
-	r := &donav1.StartRolloutRequest{Reshuffle: true}
-	for _, s := range limits.RolloutSettings(r) {
-		if s.ClientDefault {
-			s.SetDefault()
-		}
-	}
-	return r
-}
+func defaultTemplate() *donav1.StartRolloutRequest { return limits.DefaultTemplate() }
 
 func templateCodec(r *donav1.StartRolloutRequest) codec {
 	if r.StepSeconds == 0 { // a new template, about to be read
@@ -44,6 +35,11 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 			gates = s.Choices
 			gate, queries = splitGate(queries, gates)
 			c = enum(&gate, gates...)
+			// With auto, an omitted gate would add a sequential check that r does not have.
+			implied := &donav1.StartRolloutRequest{Auto: r.Auto, Analysis: slices.Clip(r.Analysis)}
+			if limits.SelectGate(implied, ""); len(implied.Analysis) > len(r.Analysis) {
+				c = c.with(explicit)
+			}
 		case "max_error":
 			c = percentage(&maxError)
 		default:
@@ -92,6 +88,12 @@ func settingCodec(s limits.RolloutSetting, index int) codec {
 	if s.Unit != 0 {
 		integer = func(p *uint32) codec { return duration(p, s.Unit, time.Duration(s.Max)*s.Unit) }
 	}
+	switch s.Key {
+	case "min_capacity":
+		integer = wholePercentage
+	case "standby":
+		integer = func(p *uint32) codec { return secondsOrZero(p, time.Duration(s.Max)*time.Second) }
+	}
 	var c codec
 	switch p := s.Value.(type) {
 	case *bool:
@@ -106,6 +108,8 @@ func settingCodec(s limits.RolloutSetting, index int) codec {
 		c = set(p, int(s.Max), nil)
 	case *[]*donav1.RolloutStep:
 		c = messages(p, int(s.Max), stepCodec)
+	case *[]*donav1.Route:
+		c = messages(p, int(s.Max), routeCodec)
 	}
 	// rollout.CheckPlan stops at its first error, so each setting is also checked alone.
 	return c.then(func(v strict.Value) {
@@ -127,6 +131,37 @@ func checkPart(v strict.Value, copyPart func(*donav1.StartRolloutRequest)) {
 	}
 }
 
+func wholePercentage(p *uint32) codec {
+	points := 100 * *p
+	return percentage(&points).then(func(v strict.Value) {
+		if *p = points / 100; points%100 != 0 {
+			v.Refuse("must be a whole percentage, got %s", formatShare(points))
+		}
+	})
+}
+
+// secondsOrZero is a duration for which 0s differs from an absent value.
+func secondsOrZero(p *uint32, most time.Duration) codec {
+	c := duration(p, time.Second, most)
+	c.read = func(v strict.Value) {
+		var d time.Duration
+		v.Duration(&d, 0, most)
+		if *p = uint32(d / time.Second); d%time.Second != 0 {
+			v.Refuse("must be a multiple of 1s, got %s", d)
+		}
+	}
+	return c
+}
+
+func routeCodec(r *donav1.Route) codec {
+	s := r.Name + "=" + strings.TrimSpace(r.Method+" "+r.PathPrefix)
+	return text(&s, func(s string) error {
+		parsed, err := limits.ParseRoute(s)
+		r.Name, r.Method, r.PathPrefix = parsed.GetName(), parsed.GetMethod(), parsed.GetPathPrefix()
+		return err
+	})
+}
+
 func stepCodec(s *donav1.RolloutStep) codec {
 	share := percentage(&s.BasisPoints)
 	return object([]field{
@@ -143,15 +178,17 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"name", text(&q.Name, nil).with(required), "Unique name of the check."},
 		{"provider", text(&q.Provider, limits.Name), "Analysis plugin. Default: prometheus."},
 		{"prometheus_url", text(&q.PrometheusUrl, nil), "Base URL of the Prometheus-compatible API."},
-		{"query", text(&q.Query, nil), "PromQL, or the provider's query."},
+		{"query", text(&q.Query, nil), "PromQL, or the provider's query. May contain placeholders such as {{canary}}."},
 		{"config", optional(&q.Config, configCodec), "The provider's configuration."},
 		{"min", lower.with(notNull), "Lower bound of the result."},
 		{"max", upper.with(notNull), "Upper bound of the result."},
-		{"timeout", duration(&q.TimeoutMs, time.Millisecond, limits.MaxQueryTimeoutMS*time.Millisecond), "Timeout of one measurement. Default: 3s."},
+		{"timeout", duration(&q.TimeoutMs, time.Millisecond, limits.MaxTestTimeoutMS*time.Millisecond), "Timeout of one measurement. Default: 3s, at most 1m. For a check that runs once: 5m, at most 30m."},
 		{"interval", duration(&q.IntervalSeconds, time.Second, limits.MaxQueryIntervalSeconds*time.Second), "Time between measurements. Default: 1s."},
 		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time before the first measurement."},
 		{"failure_limit", count(&q.FailureLimit), "Breaching measurements tolerated per step."},
 		{"skip_steps", count(&q.SkipSteps), "Leading steps in which the check does not apply."},
+		{"when", enum(&q.When, "continuous", "each-step", "before-traffic").with(notNull), "Run the check repeatedly (default), once in each step, or once before any traffic."},
+		{"advisory", boolean(&q.Advisory), "Record the result without affecting the rollout."},
 	}).then(func(v strict.Value) {
 		q.NoMaxValue, q.HasMinValue = !has(v, "max"), has(v, "min")
 		switch {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -22,23 +23,56 @@ const (
 --success-status 503 --max-crashes 0 --hang-after 5s --progress-deadline 1h --abort-on-deadline --reshuffle
 --query p99=up --prometheus http://prometheus.invalid --provider p99=prometheus --provider-config p99={"a":1}
 --min p99=1 --max p99=2 --query-timeout p99=250ms --query-interval p99=10s --initial-delay p99=20s
---failure-limit p99=3 --skip-steps p99=1`
+--failure-limit p99=3 --skip-steps p99=1 --advisory p99 --provider smoke=exec --when smoke=before-traffic --query-timeout smoke=30m
+--warmup 1m --route pay=post/checkout/ --route all=/ --min-capacity 50% --standby 0s`
 	allKeys = `steps: [{percent: 0.5, duration: 2m, approve: true}, 10, 100], step: 1m, gate: sequential, max_error: 1.25, min_requests: 7,
 max_latency: 300ms, max_latency_ratio: 1.5, latency_percentile: 99, compare_stable: true, failure_statuses: [404, 429],
 success_statuses: [503], max_crashes: 0, hang_after: 5s, progress_deadline: 1h, abort_on_deadline: true, reshuffle: true,
 analysis: [{name: p99, query: up, prometheus_url: "http://prometheus.invalid", provider: prometheus, config: {a: 1},
-min: 1, max: 2, timeout: 250ms, interval: 10s, initial_delay: 20s, failure_limit: 3, skip_steps: 1}]`
+min: 1, max: 2, timeout: 250ms, interval: 10s, initial_delay: 20s, failure_limit: 3, skip_steps: 1, advisory: true},
+{name: smoke, provider: exec, when: before-traffic, timeout: 30m}],
+warmup: 1m, routes: [pay=POST /checkout, all=/], min_capacity: 50, standby: 0s`
 )
 
 // recordingHost records the request of dona rollout start.
 type recordingHost struct {
 	donav1.UnimplementedControlPlaneServer
+	donav1.UnimplementedVariantsServer
 	started chan *donav1.StartRolloutRequest
+}
+
+func (recordingHost) WatchVariant(_ *donav1.WatchVariantRequest, stream donav1.Variants_WatchVariantServer) error {
+	return stream.Send(&donav1.VariantStatus{})
 }
 
 func (h recordingHost) StartRollout(ctx context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {
 	h.started <- r
 	return h.UnimplementedControlPlaneServer.StartRollout(ctx, r)
+}
+
+func parseTemplate(t *testing.T, yaml string) *donav1.StartRolloutRequest {
+	t.Helper()
+	docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: yaml}})
+	if err != nil || len(problemsOf(docs)) > 0 {
+		t.Fatalf("%v %v in\n%s", err, problemsOf(docs), yaml)
+	}
+	return docs[0].rollout
+}
+
+func TestTemplatesSurviveAnExport(t *testing.T) {
+	if got := parseTemplate(t, "{service: web, rollout: {auto: true}}"); !proto.Equal(got, limits.AutomaticTemplate()) || !got.Reshuffle || got.Analysis[0].Provider != "sequential" {
+		t.Errorf("auto alone gives %v", got)
+	}
+	for _, keys := range []string{
+		allKeys, "auto: true", "auto: true, gate: threshold, reshuffle: false, min_capacity: 0",
+		"auto: true, analysis: [{name: own, provider: sequential, config: {limit: 2}}]",
+	} {
+		s := newSpec()
+		s.service, s.rollout = "web", parseTemplate(t, "{service: web, rollout: {"+keys+"}}")
+		if got := parseTemplate(t, render(s.codec())); !proto.Equal(got, s.rollout) {
+			t.Errorf("%s\nis exported as\n%s", keys, render(s.codec()))
+		}
+	}
 }
 
 func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
@@ -55,16 +89,13 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	}
 	host, server := recordingHost{started: make(chan *donav1.StartRolloutRequest, 1)}, grpc.NewServer()
 	donav1.RegisterControlPlaneServer(server, host)
+	donav1.RegisterVariantsServer(server, host)
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 
 	compare := func(flags, keys string) *donav1.StartRolloutRequest {
 		t.Helper()
-		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: "{service: web, rollout: {" + keys + "}}"}})
-		if err != nil || len(problemsOf(docs)) > 0 {
-			t.Fatalf("%v %v", err, problemsOf(docs))
-		}
-		want := docs[0].rollout
+		want := parseTemplate(t, "{service: web, rollout: {"+keys+"}}")
 		want.Service, want.CanaryVariant, want.StableVariant = "web", "v2", "v1"
 		cmd := exec.Command(dona, strings.Fields("rollout start web --canary v2 --stable v1 --timeout 5m "+flags)...)
 		cmd.Env = []string{"DONA_HOST=" + listener.Addr().String()}
@@ -78,10 +109,13 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	}
 	compare("--reshuffle", "") // the only default that differs
 	all := compare(allFlags, allKeys)
+	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 
-	// These fields are options of one run, an older form of schedule, and the absence of max.
-	notSettings := []string{"supersede", "retry", "steps", "no_max_value"}
-	for _, m := range []proto.Message{all, all.Analysis[0], all.Schedule[0]} {
+	// These fields are options of one run, an older form of schedule, the absence of max, and a key without a flag.
+	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto"}
+	check := proto.CloneOf(all.Analysis[0])
+	proto.Merge(check, all.Analysis[1])
+	for _, m := range []proto.Message{all, check, all.Schedule[0], all.Routes[0]} {
 		fields := m.ProtoReflect().Descriptor().Fields()
 		for i := range fields.Len() {
 			if f := fields.Get(i); !m.ProtoReflect().Has(f) && !slices.Contains(notSettings, string(f.Name())) {

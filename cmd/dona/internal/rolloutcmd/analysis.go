@@ -31,7 +31,14 @@ type queryFlags struct {
 	timeout               []string
 	delay, failures, skip []string
 	interval, config      []string
+	when, advisory        []string
 	file                  string
+}
+
+var whenKeywords = map[string]donav1.AnalysisQuery_When{
+	"continuous":     donav1.AnalysisQuery_WHEN_UNSPECIFIED,
+	"each-step":      donav1.AnalysisQuery_WHEN_EACH_STEP,
+	"before-traffic": donav1.AnalysisQuery_WHEN_BEFORE_TRAFFIC,
 }
 
 func (q *queryFlags) add(fl *pflag.FlagSet) {
@@ -40,12 +47,14 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.max, "max", nil, "NAME=VALUE, upper bound of the query's result")
 	fl.StringArrayVar(&q.min, "min", nil, "NAME=VALUE, lower bound of the query's result")
 	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, analysis plugin of the check (default prometheus); adds a check if no --query has that name")
-	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s)")
+	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s, or 5m with --when)")
 	fl.StringArrayVar(&q.interval, "query-interval", nil, "NAME=DURATION, time between measurements (default 1s)")
 	fl.StringArrayVar(&q.config, "provider-config", nil, "NAME=JSON or NAME=@FILE, configuration of the check's plugin")
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "NAME=DURATION, wait this long before the query's first measurement")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "NAME=COUNT, breaching measurements tolerated per step (default 0)")
 	fl.StringArrayVar(&q.skip, "skip-steps", nil, "NAME=COUNT, leading steps in which the query does not apply")
+	fl.StringArrayVar(&q.when, "when", nil, "NAME=each-step or NAME=before-traffic, run the check once instead of repeatedly")
+	fl.StringArrayVar(&q.advisory, "advisory", nil, "NAME of a check that is recorded but does not affect the rollout; repeatable")
 	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")
 }
 
@@ -129,10 +138,18 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 			query.SkipSteps, err = parseCount(value)
 			return err
 		}),
+		each("--when", q.when, func(query *donav1.AnalysisQuery, value string) error {
+			var known bool
+			if query.When, known = whenKeywords[units.Keyword(value)]; !known {
+				return fmt.Errorf("must be continuous, each-step or before-traffic, got %s", limits.Quote(value))
+			}
+			return nil
+		}),
 		each("--query-timeout", q.timeout, func(query *donav1.AnalysisQuery, value string) error {
 			d, err := units.Duration(value)
-			if err != nil || d < time.Millisecond || d > limits.MaxQueryTimeoutMS*time.Millisecond {
-				return fmt.Errorf("is %s: must be between 1ms and %s", limits.Quote(value), limits.MaxQueryTimeoutMS*time.Millisecond)
+			const continuous, once = limits.MaxQueryTimeoutMS * time.Millisecond, limits.MaxTestTimeoutMS * time.Millisecond
+			if err != nil || d < time.Millisecond || d > once || d > continuous && query.When == donav1.AnalysisQuery_WHEN_UNSPECIFIED {
+				return fmt.Errorf("is %s: must be between 1ms and %s, or up to %s with --when", limits.Quote(value), continuous, once)
 			}
 			query.TimeoutMs = uint32(d / time.Millisecond)
 			return nil
@@ -140,6 +157,12 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 	)
 	if err != nil {
 		return nil, err
+	}
+	for _, name := range q.advisory {
+		if byName[name] == nil {
+			return nil, cliapp.Usagef("--advisory refers to %s, which no --query or --provider defines", limits.Quote(name))
+		}
+		byName[name].Advisory = true
 	}
 	for _, query := range out {
 		query.NoMaxValue = !hasMax[query.GetName()]

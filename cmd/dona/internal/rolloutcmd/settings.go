@@ -1,6 +1,7 @@
 package rolloutcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -24,6 +25,9 @@ type settingFlags struct {
 func (f *settingFlags) add(fl *pflag.FlagSet) {
 	f.set, f.values = fl, map[string]any{}
 	for _, s := range limits.RolloutSettings(&donav1.StartRolloutRequest{}) {
+		if s.Flag == "" {
+			continue
+		}
 		f.values[s.Flag] = defineFlag(fl, s)
 		if flag := fl.Lookup(s.Flag); s.Default != "" {
 			if err := flag.Value.Set(s.Default); err != nil {
@@ -42,10 +46,12 @@ func defineFlag(fl *pflag.FlagSet, s limits.RolloutSetting) any {
 		return fl.Float64(s.Flag, 0, s.Usage)
 	case *[]string:
 		return fl.StringSlice(s.Flag, nil, s.Usage)
+	case *[]*donav1.Route:
+		return fl.StringArray(s.Flag, nil, s.Usage)
 	case *uint32, **uint32:
 		if s.Unit != 0 {
 			return fl.Duration(s.Flag, 0, s.Usage)
-		} else if s.Key != "max_error" {
+		} else if s.Key != "max_error" && s.Key != "min_capacity" {
 			return fl.Uint32(s.Flag, 0, s.Usage)
 		}
 	}
@@ -57,7 +63,7 @@ func store(s limits.RolloutSetting, value any) error {
 	switch v := value.(type) {
 	case *time.Duration:
 		n, err := cliapp.WholeUnits(*v, s.Unit)
-		if err != nil {
+		if _, optional := s.Value.(**uint32); err != nil && (!optional || *v != 0) {
 			return err
 		}
 		value = &n
@@ -79,6 +85,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	r = &donav1.StartRolloutRequest{}
 	var gate string
 	for _, s := range limits.RolloutSettings(r) {
+		if s.Flag == "" {
+			continue
+		}
 		switch text := f.set.Lookup(s.Flag).Value.String(); {
 		case !s.ClientDefault && !f.set.Changed(s.Flag): // the host applies the default
 		case s.Key == "steps":
@@ -93,6 +102,17 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 			var points uint32
 			points, err = cliapp.ParseBasisPoints(text)
 			r.MaxErrorPercent, r.MaxErrorFraction = points/100, points%100
+		case s.Key == "min_capacity":
+			var points uint32
+			if points, err = cliapp.ParseBasisPoints(text); err != nil || points%100 != 0 {
+				err = fmt.Errorf("must be a whole percentage between 0 and 100, got %s", limits.Quote(text))
+			}
+			r.MinCapacityPercent = new(points / 100)
+		case s.Key == "routes":
+			for _, text := range *f.values[s.Flag].(*[]string) {
+				route, invalid := limits.ParseRoute(text)
+				r.Routes, err = append(r.Routes, route), cmp.Or(err, invalid)
+			}
 		default:
 			err = store(s, f.values[s.Flag])
 		}
@@ -106,6 +126,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	check, ok := limits.SelectGate(r, gate)
 	if !ok {
 		return nil, cliapp.Usagef("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
+	}
+	if r.MinRequests == 0 && !r.NoTraffic {
+		a.Warnf("--min-requests 0 still requires one request in each step; for a service without requests, use --no-traffic")
 	}
 	// A sequential test cannot use 0, so --max-error 0 selects config.limit.
 	limit := float64(100*r.MaxErrorPercent+r.MaxErrorFraction) / 100

@@ -2,13 +2,11 @@ package rolloutcmd
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -44,8 +42,13 @@ Add checks from an analysis plugin with --query:
 
   dona rollout start checkout --canary v2 --stable v1 --steps 5,25,100 --step 30s \
     --prometheus http://127.0.0.1:9090 \
-    --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="v2"}[1m])))' \
+    --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[1m])))' \
     --max p99=0.5
+
+Run an installed script against the canary before it receives any traffic:
+
+  dona rollout start checkout --canary v2 --stable v1 --gate sequential \
+    --provider smoke=exec --when smoke=before-traffic
 
 --analysis-file accepts every setting of a check: a JSON array of
 dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
@@ -55,7 +58,7 @@ dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
 			if err != nil {
 				return err
 			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return startRollout(a, c, request, f.watch) })
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return startRollout(a, c, request, &f) })
 		},
 	}
 	fl := cmd.Flags()
@@ -99,28 +102,6 @@ func (f *startFlags) plan(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	return withPlainSteps(request), nil
 }
 
-// withPlainSteps replaces the schedule with steps if the request uses only what
-// every host version supports. Otherwise it keeps the schedule, which an older host
-// rejects instead of silently ignoring the settings that it does not know.
-func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
-	plain := &donav1.StartRolloutRequest{
-		StableVariant: r.StableVariant, Schedule: r.Schedule, StepSeconds: r.StepSeconds, MaxErrorPercent: r.MaxErrorPercent,
-		MinRequests: r.MinRequests, Analysis: r.Analysis, Supersede: r.Supersede, Retry: r.Retry,
-	}
-	tolerant := func(q *donav1.AnalysisQuery) bool { return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps != 0 }
-	if !proto.Equal(plain, r) || slices.ContainsFunc(r.Analysis, tolerant) {
-		return r
-	}
-	for _, step := range r.Schedule {
-		if step.BasisPoints == 0 || step.BasisPoints%100 != 0 || step.Seconds != 0 || step.Approval {
-			return r
-		}
-		plain.Steps = append(plain.Steps, step.BasisPoints/100)
-	}
-	plain.Schedule = nil
-	return plain
-}
-
 // parseSteps reads a comma-separated list of PERCENT[:DURATION][:approve].
 func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
 	for part := range strings.SplitSeq(text, ",") {
@@ -143,12 +124,19 @@ func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
 	return steps, nil
 }
 
-func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, watch bool) error {
+func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, f *startFlags) error {
 	service := request.GetService()
-	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
+	if err := requireSupport(c, service, request); err != nil {
 		return err
 	}
-	if !watch {
+	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
+		return explainOldHost(c, err)
+	}
+	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
+	if sequential, _ := limits.SelectGate(request, ""); sequential == nil && !f.settings.set.Changed("gate") && !request.NoTraffic {
+		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate sequential is recommended")
+	}
+	if !f.watch {
 		return showRollout(a, c, service)
 	}
 	if !a.JSON && !a.Screen.Live() {

@@ -1,0 +1,96 @@
+package rolloutcmd
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/placeholder"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// withPlainSteps replaces the schedule with steps if the request uses only what
+// every host version supports. Otherwise it keeps the schedule, which an older host
+// rejects instead of silently ignoring the settings that it does not know.
+func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
+	plain := &donav1.StartRolloutRequest{
+		StableVariant: r.StableVariant, Schedule: r.Schedule, StepSeconds: r.StepSeconds, MaxErrorPercent: r.MaxErrorPercent,
+		MinRequests: r.MinRequests, Analysis: r.Analysis, Supersede: r.Supersede, Retry: r.Retry,
+	}
+	tolerant := func(q *donav1.AnalysisQuery) bool {
+		return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps|q.IntervalSeconds != 0
+	}
+	if !proto.Equal(plain, r) || slices.ContainsFunc(r.Analysis, tolerant) {
+		return r
+	}
+	for _, step := range r.Schedule {
+		if step.BasisPoints == 0 || step.BasisPoints%100 != 0 || step.Seconds != 0 || step.Approval {
+			return r
+		}
+		plain.Steps = append(plain.Steps, step.BasisPoints/100)
+	}
+	plain.Schedule = nil
+	return plain
+}
+
+// explainOldHost rewords the error with which a 0.1.0 host rejects a schedule.
+func explainOldHost(c *cliapp.Conn, err error) error {
+	if err != nil && strings.Contains(err.Error(), "steps has 0 percents") {
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s runs 0.1.0, which supports only whole-percent --steps, --step, --max-error, --min-requests and basic checks; upgrade it or remove the other settings", c.Target)
+	}
+	return err
+}
+
+// recentSettings names the settings of r that hosts up to 0.2.0 would ignore.
+func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
+	if r == nil {
+		return nil
+	}
+	used := map[string]bool{
+		"--warmup": r.WarmupSeconds != 0, "--route": len(r.Routes) > 0, "--no-traffic": r.NoTraffic,
+		"--min-capacity": r.MinCapacityPercent != nil, "--standby": r.StandbySeconds != nil,
+	}
+	for _, q := range r.Analysis {
+		config := q.GetConfig().GetFields()
+		text := q.GetQuery() + config["numerator"].GetStringValue() + config["denominator"].GetStringValue()
+		expanded, err := placeholder.Expand(text, placeholder.Values(nil, time.Now()), nil)
+		used["placeholders"] = used["placeholders"] || expanded != text || err != nil
+		used["--when"] = used["--when"] || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED
+		used["--advisory"] = used["--advisory"] || q.GetAdvisory()
+	}
+	for name, set := range used {
+		if set {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// requireSupport fails if the host would ignore a setting of r, which may be nil. The hosts
+// that know these settings are those that implement WatchVariant.
+func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutRequest) error {
+	names := recentSettings(r)
+	if len(names) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
+	defer cancel()
+	stream, err := donav1.NewVariantsClient(c.GRPC).WatchVariant(ctx, &donav1.WatchVariantRequest{Service: service, Variant: "any"})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	switch status.Code(err) {
+	case codes.OK, codes.InvalidArgument, codes.PermissionDenied: // the start reports the cause, if it applies there
+		return nil
+	case codes.Unimplemented:
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is older than this CLI and does not support %s; upgrade the host", c.Target, strings.Join(names, ", "))
+	}
+	return c.RPCError("rollout of "+service, err)
+}
