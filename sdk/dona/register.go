@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -33,6 +34,14 @@ type OwnEndpoint struct {
 	Labels   map[string]string // passed to strategy plugins
 	Capacity uint32            // maximum concurrent requests; 0 = unknown
 	Failed   bool              // initial state; see Registration.SetFailed
+	Failure  string            // initial state; see Registration.SetHealth
+
+	// Release is the ID of the release that the endpoint runs, as SERVICE/NUMBER. Deployments
+	// use it to tell builds of one variant apart.
+	Release string
+
+	// AutoRollout turns on automatic rollouts if this registration creates the service.
+	AutoRollout bool
 }
 
 func (e *OwnEndpoint) check() error {
@@ -54,6 +63,10 @@ func (e *OwnEndpoint) check() error {
 	}
 	if err := name.Address(e.Address); err != nil {
 		return fmt.Errorf("address %w", err)
+	}
+	number, own := strings.CutPrefix(e.Release, e.Service+"/")
+	if _, err := strconv.ParseUint(number, 10, 64); e.Release != "" && (!own || err != nil || number[0] == '0') {
+		return fmt.Errorf("release must be %s/NUMBER, got %.80q", e.Service, e.Release)
 	}
 	return nil
 }
@@ -84,6 +97,8 @@ type Registration struct {
 	draining    bool
 	failed      bool
 	newFailure  bool // a transition to failed that no heartbeat has carried yet
+	starting    bool
+	failure     string // kept after a recovery, for newFailure
 	leaving     bool
 	leaseID     string
 	beats       uint64 // acknowledged at the end
@@ -109,7 +124,8 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 	loop, cancel := context.WithCancel(c.ctx)
 	r := &Registration{client: c, endpoint: e, cancel: cancel, ended: make(chan struct{}), accepted: make(chan struct{}),
 		refused: make(chan struct{}), nudge: make(chan struct{}, 1), leave: make(chan struct{}),
-		instance: max(1, rand.Uint64()), failed: e.Failed, newFailure: e.Failed}
+		instance: max(1, rand.Uint64())}
+	r.setHealth(e.Failed, e.Failure)
 	c.registrations[r] = struct{}{}
 	c.work.Go(func() { r.run(loop) })
 	return r, nil
@@ -169,13 +185,43 @@ func (r *Registration) SetLoad(utilization float64, inFlight uint32) {
 // SetFailed withdraws the endpoint because the application crashed or is unhealthy,
 // or returns it to service. A rollout counts each transition to failed as a crash.
 // SetFailed(false) does not undo Drain.
-func (r *Registration) SetFailed(failed bool) {
+func (r *Registration) SetFailed(failed bool) { r.SetHealth(failed, "") }
+
+// SetHealth is SetFailed with a cause, such as an exit status, for a rollout's status to show.
+// The cause is cut to one line of 256 bytes.
+//
+// A failure without failed means that the application is still starting. The endpoint then
+// receives no requests, not even as a last resort, and no crash is counted.
+func (r *Registration) SetHealth(failed bool, failure string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if failed != r.failed {
-		r.failed, r.newFailure = failed, r.newFailure || failed
+	if r.setHealth(failed, failure) {
 		r.beatSoon()
 	}
+}
+
+func (r *Registration) setHealth(failed bool, failure string) (changed bool) {
+	starting := !failed && failure != ""
+	if failure = oneLine(failure); !failed && !starting {
+		failure = r.failure
+	}
+	changed = failed != r.failed || starting != r.starting || failure != r.failure
+	r.newFailure = r.newFailure || failed && !r.failed
+	r.failed, r.starting, r.failure = failed, starting, failure
+	return changed
+}
+
+// maxFailure is the longest failure that a host accepts.
+const maxFailure = 256
+
+func oneLine(text string) string {
+	text = strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, text)
+	return strings.ToValidUTF8(text[:min(len(text), maxFailure)], "")
 }
 
 // Drain withdraws the endpoint and returns immediately. Clients keep sending requests
@@ -422,7 +468,12 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		r.beatSoon() // already recovered: report the failure now and the recovery next
 	}
 	r.newFailure = false
+	failure := ""
+	if failed || r.starting {
+		failure = r.failure
+	}
 	return &donav1.EndpointHeartbeat{Service: e.Service, EndpointId: e.ID, Address: e.Address, Variant: e.Variant, Region: e.Region,
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
-		InstanceId: r.instance, Draining: r.draining || r.leaving || failed, Failed: failed}
+		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
+		ReleaseId: e.Release, AutoRollout: e.AutoRollout}
 }

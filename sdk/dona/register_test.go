@@ -173,6 +173,37 @@ func TestFailureAndRecoveryAreBothReported(t *testing.T) {
 	}
 }
 
+func TestHeartbeatsCarryTheCauseOfAFailure(t *testing.T) {
+	h := startHost(t)
+	h.heartbeat = time.Hour
+	c, e := dial(t, h.address), own
+	for _, e.Release = range []string{"7", "other/7", e.Service + "/", e.Service + "/07"} {
+		if _, err := c.Register(t.Context(), e); err == nil {
+			t.Errorf("accepted release %q", e.Release)
+		}
+	}
+	e.Release, e.AutoRollout, e.Failure = e.Service+"/7", true, "refused"
+	r := register(t, c, e)
+	accepted(t, r)
+	for i, step := range []struct {
+		failed        bool
+		failure, want string
+	}{
+		{false, "refused", "refused"},
+		{false, "status\n404", "status 404"},
+		{false, "", ""},
+		{true, "x" + strings.Repeat("é", 200), "x" + strings.Repeat("é", 127)},
+		{true, "exit status 3", "exit status 3"},
+		{false, "", ""},
+	} {
+		r.SetHealth(step.failed, step.failure)
+		donatest.Until(t, "the next heartbeat", func() bool { return h.last("a").Sequence == uint64(i+1) })
+		if b := h.last("a"); b.Failed != step.failed || b.Failure != step.want || b.Draining != (step.want != "") || b.ReleaseId != e.Release || !b.AutoRollout {
+			t.Errorf("step %d: the heartbeat is %v", i, b)
+		}
+	}
+}
+
 func TestCloseSendsAPendingFailure(t *testing.T) {
 	h := startHost(t)
 	instances := map[uint64]bool{0: true}
