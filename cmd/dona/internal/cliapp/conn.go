@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/protobuf/proto"
 
@@ -74,9 +75,9 @@ func (a *App) HostAddress() (string, error) {
 	return defaultHost, nil
 }
 
-// connect connects to the first reachable host. It waits for the connection, so that errors
-// distinguish an unreachable host from a rejected call.
-func (a *App) connect(ctx context.Context) (*Conn, error) {
+// Dial returns a connection without waiting for a host. If creds is nil, the global flags
+// select the credentials.
+func (a *App) Dial(ctx context.Context, creds credentials.TransportCredentials) (*Conn, error) {
 	target, err := a.HostAddress()
 	if err != nil {
 		return nil, err
@@ -84,10 +85,12 @@ func (a *App) connect(ctx context.Context) (*Conn, error) {
 	if a.Timeout <= 0 {
 		return nil, Usagef("--timeout must be positive, such as 10s, got %s", a.Timeout)
 	}
-	c := &Conn{Ctx: ctx, Target: target, Timeout: a.Timeout, owner: a, dialed: map[string]string{}, dialErrs: map[string]error{}}
-	creds, perCall, err := a.authenticate(c)
-	if err != nil {
-		return nil, err
+	c := &Conn{Ctx: ctx, Target: target, Timeout: a.Timeout, owner: a, release: func() {}, dialed: map[string]string{}, dialErrs: map[string]error{}}
+	var perCall grpc.DialOption = grpc.EmptyDialOption{}
+	if creds == nil {
+		if creds, perCall, err = a.authenticate(c); err != nil {
+			return nil, err
+		}
 	}
 	c.usesTLS = creds.Info().SecurityProtocol == "tls"
 	if c.addresses, err = dona.ParseTarget(c.Target); err != nil {
@@ -104,6 +107,7 @@ func (a *App) connect(ctx context.Context) (*Conn, error) {
 		grpc.WithTransportCredentials(recordingCredentials{creds, c}),
 		perCall,
 		grpc.WithContextDialer(c.dial),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}), // a watch leaves a silent host
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
@@ -113,14 +117,11 @@ func (a *App) connect(ctx context.Context) (*Conn, error) {
 		return nil, Usagef("invalid --host %q: %v", target, err)
 	}
 	c.Control, c.Admin, c.Pool = donav1.NewControlPlaneClient(c.GRPC), donav1.NewHostAdminClient(c.GRPC), controlplanev1.NewPoolAdminClient(c.GRPC)
-	if err := c.awaitReady(ctx); err != nil {
-		c.close()
-		return nil, err
-	}
 	return c, nil
 }
 
-func (c *Conn) close() {
+// Close closes the connection and releases its identity.
+func (c *Conn) Close() {
 	_ = c.GRPC.Close()
 	c.release()
 }
@@ -216,6 +217,9 @@ func (c *Conn) unreachableAdvice() string {
 		}
 		all = append(all, fmt.Sprintf("%s (%v)", address, why))
 	}
+	if c.usesTLS {
+		return fmt.Sprintf("no host at %s; check that one is running, and --host or DONA_HOST", strings.Join(all, ", "))
+	}
 	return fmt.Sprintf("no host at %s; start one with \"dona-host --dev\", or set --host or DONA_HOST", strings.Join(all, ", "))
 }
 
@@ -253,13 +257,17 @@ func (a *App) RunWithHost(run func(c *Conn, args []string) error) func(*cobra.Co
 	}
 }
 
-// WithHost runs do with a connection and closes it.
+// WithHost runs do with a connection and closes it. It waits for the first reachable host, so
+// that errors distinguish an unreachable host from a rejected call.
 func (a *App) WithHost(ctx context.Context, do func(*Conn) error) error {
-	c, err := a.connect(ctx)
+	c, err := a.Dial(ctx, nil)
 	if err != nil {
 		return err
 	}
-	defer c.close()
+	defer c.Close()
+	if err := c.awaitReady(ctx); err != nil {
+		return err
+	}
 	return do(c)
 }
 

@@ -28,6 +28,15 @@ const (
 	ExitInterrupted = 130 // a signal canceled the command
 )
 
+// Exit codes of dona run and of watches.
+const (
+	ExitRolledBack  = 6  // dona run: the variant was rolled back or aborted
+	ExitSuperseded  = 7  // a newer variant replaced the watched one before its verdict
+	ExitApproval    = 8  // the rollout awaits approval
+	ExitLost        = 9  // no host was available, so the result is unknown
+	ExitWaitExpired = 10 // --max-wait expired
+)
+
 const (
 	kindPipe = "PIPE"
 	// KindReported suppresses the JSON error object, because stdout already has the result.
@@ -183,6 +192,12 @@ var flagOfField = map[string]string{
 	"analysis[].timeout_ms":            "query-timeout",
 	"analysis[].initial_delay_seconds": "initial-delay",
 	"analysis[].failure_limit":         "failure-limit",
+	"analysis[].when":                  "when",
+	"analysis[].advisory":              "advisory",
+	"analysis[].query":                 "query",
+	"routes[].name":                    "route",
+	"routes[].method":                  "route",
+	"routes[].path_prefix":             "route",
 	"analysis[].skip_steps":            "skip-steps",
 }
 

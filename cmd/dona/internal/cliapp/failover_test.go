@@ -10,8 +10,10 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/host/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -78,5 +80,25 @@ func TestCallsMoveToAHostWithAStore(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestALostHostHasItsOwnExitCode(t *testing.T) {
+	defer func(d time.Duration) { reconnectTimeout = d }(reconnectTimeout)
+	reconnectTimeout = time.Millisecond
+	a := New(nil, io.Discard, io.Discard, func(string) string { return "" })
+	address, err := loopback.Free()
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Host, a.Timeout = address, time.Minute
+	c, err := a.Dial(t.Context(), credentials.NewTLS(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	err = c.WatchVariant("web", "v2", nil)
+	if a.Finish(t.Context(), err, nil) != ExitLost || !HasKind(err, "AWAY") || strings.Contains(err.Error()+c.unreachableAdvice(), "--dev") {
+		t.Errorf("got %v, and the advice %q", err, c.unreachableAdvice())
 	}
 }

@@ -82,10 +82,18 @@ func (a *App) Credentials() (creds credentials.TransportCredentials, done func()
 	if err != nil {
 		return nil, nil, err
 	}
-	if id == nil {
-		return insecure.NewCredentials(), func() {}, nil
+	if done = func() {}; id != nil {
+		done = func() { _ = id.Close() }
 	}
-	return credentials.NewTLS(identity.ClientTLS(id)), func() { _ = id.Close() }, nil
+	return TransportCredentials(id), done, nil
+}
+
+// TransportCredentials returns mTLS credentials, or plaintext ones if id is nil.
+func TransportCredentials(id IdentitySource) credentials.TransportCredentials {
+	if id == nil {
+		return insecure.NewCredentials()
+	}
+	return credentials.NewTLS(identity.ClientTLS(id))
 }
 
 // HandshakeProbeTimeout is the longest that an unreachable host delays startup.

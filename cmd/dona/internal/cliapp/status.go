@@ -3,6 +3,7 @@ package cliapp
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"time"
@@ -20,19 +21,45 @@ func (c *Conn) Status(service string) (*donav1.StatusReply, error) {
 	return Call(c, "status of "+service, c.Control.GetStatus, &donav1.GetStatusRequest{Service: service})
 }
 
-// reconnectTimeout is how long a watch waits for an unavailable host.
-const reconnectTimeout = 30 * time.Second
+// reconnectTimeout is how long a watch waits for an unavailable host. Tests shorten it.
+var reconnectTimeout = 30 * time.Second
+
+const reconnectInterval = time.Second / 2
 
 // WatchStatus calls onStatus with each status of a service until it returns true or an error.
 // After the first status, it reconnects if the host becomes unavailable.
 func (a *App) WatchStatus(c *Conn, service string, onStatus func(*donav1.StatusReply) (bool, error)) error {
-	operation := "watch of " + service
-	var received bool
+	return watch(c, "watch of "+service, false, c.Control.WatchStatus, &donav1.GetStatusRequest{Service: service}, onStatus)
+}
+
+// WatchVariant is WatchStatus for a variant. It also waits for a host that is unavailable at
+// the start.
+func (c *Conn) WatchVariant(service, variant string, onStatus func(*donav1.VariantStatus) (bool, error)) error {
+	request := &donav1.WatchVariantRequest{Service: service, Variant: variant}
+	return watch(c, "watch of "+service, true, donav1.NewVariantsClient(c.GRPC).WatchVariant, request, onStatus)
+}
+
+// FollowVariant is WatchVariant for a long-running command. It waits silently and without limit
+// for an unavailable host, and returns other gRPC errors unchanged.
+func (c *Conn) FollowVariant(service, variant string, onStatus func(*donav1.VariantStatus) bool) error {
+	request := &donav1.WatchVariantRequest{Service: service, Variant: variant}
+	for {
+		err := readStream(c, donav1.NewVariantsClient(c.GRPC).WatchVariant, request, func(v *donav1.VariantStatus) (bool, error) { return onStatus(v), nil })
+		if !isTransient(err) || delay.Sleep(c.Ctx, 2*reconnectInterval) != nil {
+			return err
+		}
+	}
+}
+
+type streamRPC[Q, R any] = func(context.Context, Q, ...grpc.CallOption) (grpc.ServerStreamingClient[R], error)
+
+// watch reopens a stream that fails. Unless reconnect is set, the first one must succeed.
+func watch[Q, R any](c *Conn, operation string, reconnect bool, rpc streamRPC[Q, R], request Q, onReply func(*R) (bool, error)) error {
 	var lostAt time.Time
 	for attempt := 1; ; attempt++ {
-		err := readStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
-			received, lostAt = true, time.Time{}
-			return onStatus(reply)
+		err := readStream(c, rpc, request, func(reply *R) (bool, error) {
+			reconnect, lostAt = true, time.Time{}
+			return onReply(reply)
 		})
 		var final *Error
 		switch {
@@ -42,29 +69,30 @@ func (a *App) WatchStatus(c *Conn, service string, onStatus func(*donav1.StatusR
 			return c.Ctx.Err()
 		case lacksStore(err) && attempt < len(c.addresses):
 			continue // the connection has moved to the next host
-		case !received || !isTransient(err):
+		case !reconnect || !isTransient(err):
 			return c.RPCError(operation, err)
 		}
 		if lostAt.IsZero() {
 			lostAt = time.Now()
-			a.Note("the host at " + c.Target + " is unavailable; reconnecting")
+			c.owner.Note("the host at " + c.Target + " is unavailable; reconnecting")
 		}
 		if time.Since(lostAt) > reconnectTimeout {
-			return c.RPCError(operation, err)
+			return &Error{Exit: ExitLost, Kind: "AWAY", Message: fmt.Sprintf("%s: no host at %s was available for %s, so the result is unknown; watch again when one is back (%s)",
+				operation, c.Target, reconnectTimeout, status.Convert(err).Message())}
 		}
-		if err := delay.Sleep(c.Ctx, time.Second/2); err != nil {
+		if err := delay.Sleep(c.Ctx, reconnectInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// readStatus reads one status stream. Only the first response has a deadline.
-func readStatus(c *Conn, service string, onStatus func(*donav1.StatusReply) (bool, error)) error {
+// readStream reads one stream. Only the first response has a deadline.
+func readStream[Q, R any](c *Conn, rpc streamRPC[Q, R], request Q, onReply func(*R) (bool, error)) error {
 	ctx, cancel := context.WithCancelCause(c.Ctx)
 	defer cancel(nil)
 	first := time.AfterFunc(c.Timeout, func() { cancel(context.DeadlineExceeded) })
 	defer first.Stop()
-	stream, err := c.Control.WatchStatus(ctx, &donav1.GetStatusRequest{Service: service}, grpc.WaitForReady(false))
+	stream, err := rpc(ctx, request, grpc.WaitForReady(false))
 	if err != nil {
 		return err
 	}
@@ -80,7 +108,7 @@ func readStatus(c *Conn, service string, onStatus func(*donav1.StatusReply) (boo
 			return err
 		}
 		first.Stop()
-		if done, err := onStatus(reply); err != nil || done {
+		if done, err := onReply(reply); err != nil || done {
 			return err
 		}
 	}

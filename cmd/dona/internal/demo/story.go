@@ -68,8 +68,8 @@ func (s *story) picture(r render.Rollout) {
 		_ = s.screen.Draw(append([]string{""}, s.style.Block(r)...))
 		return
 	}
-	if mark := render.Mark(r); mark != s.mark {
+	if mark := render.Brief(r, false); mark != s.mark {
 		s.mark = mark
-		_ = s.screen.Above(s.stamp() + "    " + render.Brief(r, false))
+		_ = s.screen.Above(s.stamp() + "    " + mark)
 	}
 }

@@ -66,7 +66,7 @@ func TestGolden(t *testing.T) {
 func TestMarkChangesWithWhatDeservesALine(t *testing.T) {
 	base := func() render.Rollout {
 		return render.Rollout{Status: &donav1.RolloutStatus{
-			Id: "r-1", State: donav1.RolloutStatus_STATE_PROGRESSING, DwellMs: 1000, Reason: "2 s left",
+			Id: "r-1", CanaryVariant: "v2", State: donav1.RolloutStatus_STATE_PROGRESSING, DwellMs: 1000, Reason: "2 s left",
 			Analysis: []*donav1.AnalysisResult{{Name: "p99", Verdict: donav1.Verdict_VERDICT_PASS, Value: 1}},
 		}, Weights: []*donav1.VariantWeight{{Variant: "v2", Weight: 10}}}
 	}
@@ -74,21 +74,31 @@ func TestMarkChangesWithWhatDeservesALine(t *testing.T) {
 		change func(*render.Rollout)
 		marks  bool
 	}{
-		"nothing":    {func(*render.Rollout) {}, false},
-		"dwell":      {func(r *render.Rollout) { r.Status.DwellMs, r.Status.Reason = 2000, "1 s left" }, false},
-		"value":      {func(r *render.Rollout) { r.Status.Analysis[0].Value = 2 }, false},
-		"verdict":    {func(r *render.Rollout) { r.Status.Analysis[0].Verdict = donav1.Verdict_VERDICT_MISSING }, true},
-		"state":      {func(r *render.Rollout) { r.Status.State = donav1.RolloutStatus_STATE_HOLDING }, true},
-		"step":       {func(r *render.Rollout) { r.Status.StepIndex = 1 }, true},
-		"weight":     {func(r *render.Rollout) { r.Weights[0].Weight = 50 }, true},
-		"quarantine": {func(r *render.Rollout) { r.Quarantined = []string{"v2"} }, true},
-		"another":    {func(r *render.Rollout) { r.Status.Id = "r-2" }, true},
+		"nothing":        {func(*render.Rollout) {}, false},
+		"dwell":          {func(r *render.Rollout) { r.Status.DwellMs, r.Status.Reason = 2000, "1 s left" }, false},
+		"value":          {func(r *render.Rollout) { r.Status.Analysis[0].Value = 2 }, false},
+		"unmeasured":     {func(r *render.Rollout) { r.Status.Analysis[0].Verdict = donav1.Verdict_VERDICT_MISSING }, false},
+		"breach":         {func(r *render.Rollout) { r.Status.Analysis[0].Verdict = donav1.Verdict_VERDICT_BREACH }, true},
+		"state":          {func(r *render.Rollout) { r.Status.State = donav1.RolloutStatus_STATE_HOLDING }, true},
+		"step":           {func(r *render.Rollout) { r.Status.StepIndex = 1 }, true},
+		"quarantine":     {func(r *render.Rollout) { r.Quarantined = []string{"v2"} }, true},
+		"old quarantine": {func(r *render.Rollout) { r.Quarantined = []string{"v0"} }, false},
+		"another":        {func(r *render.Rollout) { r.Status.Id = "r-2" }, true},
 	} {
 		r := base()
 		c.change(&r)
 		if got := render.Mark(r) != render.Mark(base()); got != c.marks {
 			t.Errorf("%s: changes the mark: %v, want %v", name, got, c.marks)
 		}
+	}
+}
+
+func TestMarkFollowsTheCauseOfAWaitButNotItsNumbers(t *testing.T) {
+	mark := func(reason string) string {
+		return render.Mark(render.Rollout{Status: &donav1.RolloutStatus{State: donav1.RolloutStatus_STATE_PENDING, Reason: reason}})
+	}
+	if mark("1 of 3 for 900ms") != mark("2 of 3 for 1m2.5s") || mark("returned status 404") == mark("returned status 503") || mark("refused") == mark("no response") {
+		t.Error("the mark must ignore counts and durations, and nothing else")
 	}
 }
 

@@ -17,16 +17,19 @@ const barWidth = 40
 type Rollout struct {
 	Status      *donav1.RolloutStatus
 	Weights     []*donav1.VariantWeight
-	Quarantined []string
+	Quarantined []string      // without the dormant ones
+	Dormant     int           // quarantined variants that have long had no endpoint
 	StepDwell   time.Duration // how long a step lasts, when the caller knows it
 }
 
 // RolloutOf takes a rollout out of a service's status; nil Status = it has none.
 func RolloutOf(reply *donav1.StatusReply) Rollout {
+	dormant := reply.GetDormantVariants()
 	return Rollout{
 		Status:      reply.GetRollout(),
 		Weights:     reply.GetConfig().GetWeights(),
-		Quarantined: reply.GetConfig().GetQuarantinedVariants(),
+		Quarantined: slices.DeleteFunc(slices.Clone(reply.GetConfig().GetQuarantinedVariants()), func(v string) bool { return slices.Contains(dormant, v) }),
+		Dormant:     len(dormant),
 	}
 }
 
@@ -106,8 +109,8 @@ func (s Style) Block(r Rollout) []string {
 	if notice := attention(st); notice != "" {
 		out = append(out, "  warning  "+s.Warn(notice))
 	}
-	if len(r.Quarantined) > 0 {
-		out = append(out, "  quarantined  "+s.Bad(list(r.Quarantined, ""))+s.Dim("  (receives no requests until the quarantine is lifted)"))
+	if names := s.quarantined(r); names != "" {
+		out = append(out, "  quarantined  "+names+s.Dim("  (receives no requests until the quarantine is lifted)"))
 	}
 	// In a step the reason repeats the checks and the dwell; it is left out where
 	// both are shown in full.
@@ -115,6 +118,15 @@ func (s Style) Block(r Rollout) []string {
 		out = append(out, "  reason   "+Clean(st.GetReason()))
 	}
 	return out
+}
+
+// quarantined names the quarantined variants and counts the dormant ones.
+func (s Style) quarantined(r Rollout) string {
+	names := s.Bad(list(r.Quarantined, ""))
+	if r.Dormant == 0 {
+		return names
+	}
+	return strings.TrimPrefix(names+" and "+count(r.Dormant, "dormant variant"), " and ")
 }
 
 // attention describes what the operator has to act on; empty if nothing.
@@ -211,7 +223,10 @@ func (s Style) checks(st *donav1.RolloutStatus) []string {
 		if host := a.GetHostId(); a.GetVerdict() != donav1.Verdict_VERDICT_PASS && !strings.Contains(detail, host) {
 			detail += " [host " + host + "]"
 		}
-		t.add(Verdict(a.GetVerdict()), Clean(a.GetName()), Clean(detail))
+		if since := a.GetRunningSinceUnix(); since > 0 {
+			detail += " [running since " + time.Unix(since, 0).Format(time.TimeOnly) + "]"
+		}
+		t.add(Verdict(a.GetVerdict()), checkName(a), Clean(detail))
 	}
 	lines := t.lines(s)[1:]
 	if len(lines) == 0 {
@@ -226,7 +241,7 @@ func missingNow(st *donav1.RolloutStatus) []string {
 	var out []string
 	gate := false
 	for _, a := range st.GetAnalysis() {
-		if v := a.GetVerdict(); v != donav1.Verdict_VERDICT_PASS && v != donav1.Verdict_VERDICT_BREACH {
+		if v := a.GetVerdict(); v != donav1.Verdict_VERDICT_PASS && v != donav1.Verdict_VERDICT_BREACH && !a.GetAdvisory() {
 			out = append(out, Clean(a.GetName()))
 			gate = gate || strings.Contains(a.GetDetail(), "requests")
 		}
@@ -237,69 +252,7 @@ func missingNow(st *donav1.RolloutStatus) []string {
 	return out
 }
 
-// Line is one line about a rollout, for an output that cannot be redrawn. The
-// checks say what is missing; the reason is added where they do not tell why.
-func Line(r Rollout) string {
-	st := r.Status
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s", Clean(st.GetService()), Brief(r, true))
-	repeated := slices.ContainsFunc(st.GetAnalysis(), func(a *donav1.AnalysisResult) bool {
-		return strings.HasPrefix(a.GetName()+": "+a.GetDetail(), st.GetReason())
-	})
-	if st.GetReason() != "" && !explained(st) && !repeated {
-		fmt.Fprintf(&b, "; %s", Clean(st.GetReason()))
-	}
-	if notice := attention(st); notice != "" {
-		fmt.Fprintf(&b, "; %s", notice)
-	}
-	return b.String()
-}
-
 // explained reports whether the checks alone say why a rollout is where it is.
 func explained(st *donav1.RolloutStatus) bool {
 	return len(st.GetAnalysis()) > 0 && st.GetAlarm() == "" && (st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING || st.GetState() == donav1.RolloutStatus_STATE_HOLDING)
-}
-
-// Brief is the shortest account of a rollout: what moves where, how far it is,
-// and the verdicts. With details it says what each check saw.
-func Brief(r Rollout, details bool) string {
-	st := r.Status
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s -> %s %s", Clean(st.GetStableVariant()), Clean(st.GetCanaryVariant()), State(st.GetState()))
-	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && begun(st) {
-		fmt.Fprintf(&b, " step %d/%d at %g %%", st.GetStepIndex()+1, n, stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
-	}
-	if st.GetState() != donav1.RolloutStatus_STATE_PENDING {
-		sep := ": "
-		for _, a := range st.GetAnalysis() {
-			// What was missing at the end of a rollout says nothing any more.
-			if Ended(st.GetState()) && Verdict(a.GetVerdict()) == "MISSING" {
-				continue
-			}
-			fmt.Fprintf(&b, "%s%s %s", sep, Clean(a.GetName()), Verdict(a.GetVerdict()))
-			if details && a.GetDetail() != "" {
-				fmt.Fprintf(&b, " (%s)", Clean(a.GetDetail()))
-			}
-			sep = ", "
-		}
-	}
-	if len(r.Quarantined) > 0 {
-		fmt.Fprintf(&b, "; quarantined: %s", list(r.Quarantined, ""))
-	}
-	return b.String()
-}
-
-// Mark is equal for two states of a rollout between which nothing happened that
-// deserves a line: numbers may have moved, no verdict, step or state did.
-func Mark(r Rollout) string {
-	st := r.Status
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s|%d|%d|%s|%s", st.GetId(), st.GetState(), st.GetStepIndex(), st.GetAlarm(), strings.Join(r.Quarantined, ","))
-	for _, a := range st.GetAnalysis() {
-		fmt.Fprintf(&b, "|%s=%d", a.GetName(), a.GetVerdict())
-	}
-	for _, w := range r.Weights {
-		fmt.Fprintf(&b, "|%s:%d", w.GetVariant(), w.GetWeight())
-	}
-	return b.String()
 }

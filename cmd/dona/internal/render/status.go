@@ -31,8 +31,8 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	}
 	if reply.GetRollout() != nil {
 		section(s.Block(RolloutOf(reply)))
-	} else if len(c.GetQuarantinedVariants()) > 0 {
-		section([]string{"quarantined  " + s.Bad(list(c.GetQuarantinedVariants(), ""))})
+	} else if names := s.quarantined(RolloutOf(reply)); names != "" {
+		section([]string{"quarantined  " + names})
 	}
 	if d := reply.GetDeployments(); len(d) > 0 {
 		section([]string{"deployment " + strings.TrimPrefix(DeploymentLine(c.GetService(), d[0]), Clean(c.GetService())+" ")})

@@ -4,7 +4,7 @@ package rolloutcmd
 
 import (
 	"fmt"
-	"time"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -55,73 +55,6 @@ func noRollout(service string) error {
 	return cliapp.Failf("NOT_FOUND", "%s has no rollout; start one with: dona rollout start %s --canary VARIANT --stable VARIANT", service, service)
 }
 
-func watchCommand(a *cliapp.App) *cobra.Command {
-	return &cobra.Command{
-		Use:   "watch SERVICE",
-		Short: "Watch a rollout until it finishes; exit 0 if it is PROMOTED, 1 otherwise",
-		Args:  cliapp.Args("SERVICE"),
-		RunE:  a.RunWithHost(func(c *cliapp.Conn, args []string) error { return watchLatest(a, c, args[0], 0) }),
-	}
-}
-
-// watchLatest watches the latest rollout of a service until it ends. stepDuration is 0 if
-// unknown.
-func watchLatest(a *cliapp.App, c *cliapp.Conn, service string, stepDuration time.Duration) error {
-	return Watch(a, c, service, "", stepDuration)
-}
-
-// Watch prints the progress of a rollout until it ends, and fails unless it is promoted. id
-// must be the service's latest rollout; empty selects the first one seen. stepDuration is 0 if
-// unknown.
-func Watch(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.Duration) error {
-	var mark string
-	return a.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
-		st := reply.GetRollout()
-		if st == nil {
-			return true, noRollout(service)
-		}
-		if id == "" {
-			id = st.GetId()
-		}
-		if id != st.GetId() {
-			return true, cliapp.Failf("ENDED", "%s: the rollout was replaced by another; watch that one with: dona rollout watch %s", service, service)
-		}
-		view := render.RolloutOf(reply)
-		view.StepDwell = stepDuration
-		if err := showStep(a, view, &mark); err != nil {
-			return true, err
-		}
-		return outcome(st)
-	})
-}
-
-// showStep prints one status of a watched rollout. mark identifies the last line printed, so
-// that it is not repeated.
-func showStep(a *cliapp.App, view render.Rollout, mark *string) error {
-	switch {
-	case a.JSON:
-		return a.PrintProto(view.Status)
-	case a.Screen.Live():
-		return a.Draw(a.Style().Block(view))
-	}
-	if m := render.Mark(view); m != *mark {
-		*mark = m
-		return a.PrintLines(time.Now().Format(time.TimeOnly) + " " + render.Line(view))
-	}
-	return nil
-}
-
-// outcome reports whether a rollout has ended, with an error unless it was promoted.
-func outcome(st *donav1.RolloutStatus) (bool, error) {
-	if !render.Ended(st.GetState()) {
-		return false, nil
-	}
-	if st.GetState() == donav1.RolloutStatus_STATE_PROMOTED {
-		return true, nil
-	}
-	return true, cliapp.Failf("ENDED", "%s: the rollout of %s ended %s: %s", st.GetService(), st.GetCanaryVariant(), render.State(st.GetState()), st.GetReason())
-}
-
 // controlCommand returns a command that sends action with only a reason.
 func controlCommand(a *cliapp.App, verb, short string, action donav1.ControlRolloutRequest_Action) *cobra.Command {
 	var reason string
@@ -160,14 +93,20 @@ func promoteCommand(a *cliapp.App) *cobra.Command {
 func liftCommand(a *cliapp.App) *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
-		Use:   "lift SERVICE VARIANT",
-		Short: "Lift the quarantine of a variant that was rolled back",
-		Args:  cliapp.Args("SERVICE", "VARIANT"),
+		Use:   "lift SERVICE VARIANT...",
+		Short: "Lift the quarantine of variants that were rolled back",
+		Args: func(cmd *cobra.Command, args []string) error {
+			variants := slices.Repeat([]string{"VARIANT"}, max(1, len(args)-1))
+			return cliapp.Args(append([]string{"SERVICE"}, variants...)...)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return sendControl(a, cmd, "lift", &donav1.ControlRolloutRequest{
-				Service: args[0], Variant: args[1], Reason: reason,
-				Action: donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE,
-			})
+			for _, variant := range args[1:] {
+				request := &donav1.ControlRolloutRequest{Service: args[0], Variant: variant, Reason: reason, Action: donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE}
+				if err := sendControl(a, cmd, "lift", request); err != nil {
+					return err
+				}
+			}
+			return nil
 		},
 	}
 	cliapp.ReasonFlag(cmd, &reason)

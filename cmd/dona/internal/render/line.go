@@ -1,0 +1,166 @@
+package render
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Line describes a rollout in one line, for output that cannot be redrawn. It omits the checks
+// and reasons that need no attention.
+func Line(r Rollout) string {
+	parts := []string{Clean(r.Status.GetService()) + " " + Brief(r, true), extraReason(r.Status), attention(r.Status)}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+}
+
+// Brief describes a rollout's state and step, and the verdicts of all checks. With details, it
+// describes only the checks that need attention instead.
+func Brief(r Rollout, details bool) string {
+	st := r.Status
+	text := fmt.Sprintf("%s -> %s %s", Clean(st.GetStableVariant()), Clean(st.GetCanaryVariant()), State(st.GetState()))
+	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && begun(st) {
+		text += fmt.Sprintf(" step %d/%d at %g %%", st.GetStepIndex()+1, n, stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
+	}
+	checks := verdicts(st)
+	if details {
+		checks = notableChecks(st)
+	}
+	if len(checks) > 0 {
+		text += ": " + strings.Join(checks, ", ")
+	}
+	if slices.Contains(r.Quarantined, st.GetCanaryVariant()) {
+		text += "; quarantined: " + Clean(st.GetCanaryVariant())
+	}
+	return text
+}
+
+func verdicts(st *donav1.RolloutStatus) (out []string) {
+	for _, a := range st.GetAnalysis() {
+		if verdict := Verdict(a.GetVerdict()); st.GetState() != donav1.RolloutStatus_STATE_PENDING && (!Ended(st.GetState()) || verdict != "MISSING") {
+			out = append(out, checkName(a)+" "+verdict)
+		}
+	}
+	return out
+}
+
+func checkName(a *donav1.AnalysisResult) string {
+	if a.GetAdvisory() {
+		return Clean(a.GetName()) + " (advisory)"
+	}
+	return Clean(a.GetName())
+}
+
+// capacityCheck is the check by which a step waits for enough endpoints.
+const capacityCheck = "capacity"
+
+// notableChecks describes the breaches, the running checks and the checks that hold the rollout.
+// Only the first of the latter has its detail, because they usually wait for the same requests.
+func notableChecks(st *donav1.RolloutStatus) (out []string) {
+	var waiting []string
+	for _, a := range st.GetAnalysis() {
+		detail := ""
+		if a.GetDetail() != "" {
+			detail = " (" + Clean(a.GetDetail()) + ")"
+		}
+		switch {
+		case a.GetVerdict() == donav1.Verdict_VERDICT_BREACH:
+			out = append(out, checkName(a)+" BREACH"+detail)
+		case a.GetVerdict() == donav1.Verdict_VERDICT_PASS || Ended(st.GetState()):
+		case a.GetRunningSinceUnix() > 0:
+			out = append(out, checkName(a)+" running since "+time.Unix(a.GetRunningSinceUnix(), 0).Format(time.TimeOnly))
+		case st.GetState() == donav1.RolloutStatus_STATE_HOLDING && !a.GetAdvisory(), a.GetName() == capacityCheck:
+			waiting = append(waiting, checkName(a)+detail)
+		}
+	}
+	if len(waiting) > 1 {
+		waiting[0] += " and " + count(len(waiting)-1, "more check")
+	}
+	if len(waiting) > 0 {
+		out = append(out, "waiting for "+waiting[0])
+	}
+	return out
+}
+
+// stepClause is the part of a reason that repeats the step and its timer.
+var stepClause = regexp.MustCompile(`(^|; )step \d+ of \d+[^;]*`)
+
+// extraReason returns the part of a rollout's reason that Brief does not already show.
+func extraReason(st *donav1.RolloutStatus) string {
+	reason := st.GetReason()
+	for _, a := range st.GetAnalysis() {
+		if strings.HasPrefix(a.GetName()+": "+a.GetDetail(), reason) {
+			return ""
+		}
+		reason = strings.Replace(reason, fmt.Sprintf("; %s: %s %s", a.GetName(), Verdict(a.GetVerdict()), a.GetDetail()), "", 1)
+		if a.GetVerdict() == donav1.Verdict_VERDICT_BREACH {
+			reason = strings.TrimPrefix(reason, a.GetName()+": "+a.GetDetail())
+		}
+	}
+	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING {
+		return ""
+	}
+	return Clean(strings.TrimLeft(stepClause.ReplaceAllString(reason, ""), "; "))
+}
+
+// measurement matches the counts and durations in a line, which change all the time. An HTTP or
+// exit status is part of the match, so that it can be kept.
+var measurement = regexp.MustCompile(`(status )?\d[\d.]*[a-zµ\d.]*`)
+
+func withoutMeasurements(line string) string {
+	return measurement.ReplaceAllStringFunc(line, func(m string) string {
+		if strings.HasPrefix(m, "status") {
+			return m
+		}
+		return ""
+	})
+}
+
+// Mark is equal for two states of a rollout if the second does not deserve a new Line.
+func Mark(r Rollout) string {
+	return fmt.Sprintf("%s|%d|%s", r.Status.GetId(), r.Status.GetStepIndex(), withoutMeasurements(Line(r)))
+}
+
+// CurrentRollout returns the rollout that explains a variant's state, or nil.
+func CurrentRollout(v *donav1.VariantStatus) *donav1.RolloutStatus {
+	switch state, end := v.GetState(), v.GetRollout().GetState(); {
+	case state == donav1.VariantStatus_STATE_ROLLING_OUT,
+		state == donav1.VariantStatus_STATE_SERVING && end == donav1.RolloutStatus_STATE_PROMOTED,
+		state == donav1.VariantStatus_STATE_QUARANTINED && end == donav1.RolloutStatus_STATE_ROLLED_BACK:
+		return v.GetRollout()
+	}
+	return nil
+}
+
+// VariantLine returns the Line and Mark of a variant.
+func VariantLine(v *donav1.VariantStatus) (line, mark string) {
+	if r := (Rollout{Status: CurrentRollout(v)}); r.Status != nil {
+		return Line(r), Mark(r)
+	}
+	line = fmt.Sprintf("%s %s %s: %s", v.GetService(), v.GetVariant(), strings.TrimPrefix(v.GetState().String(), "STATE_"), v.GetReason())
+	line = Clean(strings.TrimSuffix(line, ": "))
+	return line, withoutMeasurements(line)
+}
+
+// Rejected reports whether a variant was rolled back or aborted.
+func Rejected(v *donav1.VariantStatus) bool {
+	return v.GetState() == donav1.VariantStatus_STATE_QUARANTINED ||
+		v.GetOutcome() == donav1.VariantStatus_OUTCOME_ROLLED_BACK || v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED
+}
+
+// GoBack explains how to release a retired or quarantined variant again.
+func GoBack(v *donav1.VariantStatus) string {
+	command := fmt.Sprintf("echo '{service: %q, variant: %q}' | dona apply --retry -f -", v.GetService(), v.GetVariant())
+	if v.GetState() == donav1.VariantStatus_STATE_QUARANTINED {
+		command = fmt.Sprintf("dona rollout lift %s %s", v.GetService(), v.GetVariant())
+	}
+	return "to release it again, first run: " + Clean(command)
+}
+
+// ManualRollouts explains how to turn on a service's automatic rollouts.
+func ManualRollouts(service string) string {
+	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]q, rollout: {auto: true}}' | dona apply -f -", service))
+}

@@ -1,0 +1,159 @@
+package rolloutcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// watcher prints the progress of a rollout or variant until it has a result.
+type watcher struct {
+	*cliapp.App
+	exitOnApproval bool
+	mark           string // of the last line printed
+}
+
+func watchCommand(a *cliapp.App) *cobra.Command {
+	w := watcher{App: a}
+	var variant string
+	var maxWait time.Duration
+	cmd := &cobra.Command{
+		Use:   "watch SERVICE",
+		Short: "Wait for the result of a rollout; exit 0 if it is PROMOTED",
+		Long: `Wait for the result of the service's latest rollout. With --variant, wait for
+that version's result, even if its rollout has not started or has long ended.
+
+Exit codes: 0 promoted, 1 rolled back or aborted, 7 superseded (1 without
+--variant), 8 approval required, 9 no host was available, 10 --max-wait expired.`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if err := limits.Name(variant); err != nil && cmd.Flags().Changed("variant") {
+				return cliapp.Usagef("--variant %v", err)
+			}
+			if maxWait < 0 {
+				return cliapp.Usagef("--max-wait must not be negative, got %s", maxWait)
+			}
+			ctx, expire := context.WithCancel(cmd.Context())
+			defer expire()
+			if maxWait > 0 { // not a deadline, which the host would report as a failure
+				defer time.AfterFunc(maxWait, expire).Stop()
+			}
+			if variant != "" {
+				err = w.watchVariant(ctx, args[0], variant)
+			} else {
+				err = a.WithHost(ctx, func(c *cliapp.Conn) error { return w.watchRollout(c, args[0], "", 0) })
+			}
+			if errors.Is(err, context.Canceled) && cmd.Context().Err() == nil {
+				return &cliapp.Error{Exit: cliapp.ExitWaitExpired, Kind: "WAIT_EXPIRED", Message: fmt.Sprintf("%s: no result within %s; the rollout is not affected", args[0], maxWait)}
+			}
+			return err
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&variant, "variant", "", "wait for the result of this version")
+	f.BoolVar(&w.exitOnApproval, "exit-on-approval", false, "exit 8 when a step awaits approval")
+	f.DurationVar(&maxWait, "max-wait", 0, "exit 10 if there is no result after this long (default: no limit)")
+	return cmd
+}
+
+// watchLatest watches the latest rollout of a service until it ends. stepDuration is 0 if
+// unknown.
+func watchLatest(a *cliapp.App, c *cliapp.Conn, service string, stepDuration time.Duration) error {
+	return Watch(a, c, service, "", stepDuration)
+}
+
+// Watch prints the progress of a rollout until it ends, and fails unless it is promoted. id
+// must be the service's latest rollout; empty selects the first one seen. stepDuration is 0 if
+// unknown.
+func Watch(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.Duration) error {
+	return (&watcher{App: a}).watchRollout(c, service, id, stepDuration)
+}
+
+func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration time.Duration) error {
+	return w.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
+		st := reply.GetRollout()
+		if st == nil {
+			return true, noRollout(service)
+		}
+		if id == "" {
+			id = st.GetId()
+		}
+		if id != st.GetId() {
+			return true, cliapp.Failf("ENDED", "%s: the rollout was replaced by another; watch that one with: dona rollout watch %s", service, service)
+		}
+		view := render.RolloutOf(reply)
+		view.StepDwell = stepDuration
+		switch err := w.show(st, view, render.Line(view), render.Mark(view)); {
+		case err != nil || st.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
+			return true, err
+		case render.Ended(st.GetState()):
+			return true, cliapp.Failf("ENDED", "%s: the rollout of %s ended %s: %s", st.GetService(), st.GetCanaryVariant(), render.State(st.GetState()), st.GetReason())
+		}
+		return false, w.checkApproval(st)
+	})
+}
+
+func (w *watcher) watchVariant(ctx context.Context, service, variant string) error {
+	c, err := w.Dial(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var warned bool
+	return c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
+		line, mark := render.VariantLine(v)
+		rollout := render.CurrentRollout(v)
+		switch err := w.show(v, render.Rollout{Status: rollout}, line, mark); {
+		case err != nil:
+			return true, err
+		case render.Rejected(v):
+			return true, cliapp.Failf("ENDED", "%s: %s was not released: %s", service, variant, cmp.Or(v.GetReason(), rollout.GetReason()))
+		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
+			if v.GetState() != donav1.VariantStatus_STATE_SERVING {
+				w.Note(fmt.Sprintf("%s: %s was promoted, but has since been replaced", service, variant))
+			}
+			return true, nil
+		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_SUPERSEDED || v.GetStop():
+			return true, &cliapp.Error{Exit: cliapp.ExitSuperseded, Kind: "SUPERSEDED", Message: fmt.Sprintf("%s: %s was superseded: %s", service, variant, v.GetReason())}
+		case rollout == nil && !warned && !v.GetAutomatic() && v.GetState() != donav1.VariantStatus_STATE_UNKNOWN:
+			warned = true
+			w.Note(render.ManualRollouts(service))
+		}
+		return false, w.checkApproval(rollout)
+	})
+}
+
+// show prints one status: message with --json, view on a terminal, and otherwise line unless
+// its mark is that of the previous line.
+func (w *watcher) show(message proto.Message, view render.Rollout, line, mark string) error {
+	switch {
+	case w.JSON:
+		return w.PrintProto(message)
+	case w.Screen.Live() && view.Status != nil:
+		return w.Draw(w.Style().Block(view))
+	case w.Screen.Live():
+		return w.Draw([]string{line})
+	case mark == w.mark:
+		return nil
+	}
+	w.mark = mark
+	return w.PrintLines(time.Now().Format(time.TimeOnly) + " " + line)
+}
+
+func (w *watcher) checkApproval(st *donav1.RolloutStatus) error {
+	if !w.exitOnApproval || !st.GetAwaitingApproval() {
+		return nil
+	}
+	return &cliapp.Error{Exit: cliapp.ExitApproval, Kind: "APPROVAL_REQUIRED", Message: fmt.Sprintf(
+		"%s: step %d of the rollout of %s awaits approval; continue with: dona rollout approve %[1]s", st.GetService(), st.GetStepIndex()+1, st.GetCanaryVariant())}
+}
