@@ -3,6 +3,7 @@ package servicecmd
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -60,7 +61,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 				if _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); err != nil {
 					return err
 				}
-				return showPolicy(a, c, args[0])
+				return showPolicy(a, c, request)
 			})
 		},
 	}
@@ -137,18 +138,36 @@ func policyGetCommand(a *cliapp.App) *cobra.Command {
 		Use:   "get SERVICE",
 		Short: "Show a service's policy and the plan in use",
 		Args:  cliapp.Args("SERVICE"),
-		RunE:  a.RunWithHost(func(c *cliapp.Conn, args []string) error { return showPolicy(a, c, args[0]) }),
+		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
+			return showPolicy(a, c, &donav1.SetServicePolicyRequest{Service: args[0]})
+		}),
 	}
 }
 
-func showPolicy(a *cliapp.App, c *cliapp.Conn, service string) error {
-	reply, err := c.Status(service)
+// showPolicy prints a service's policy, or fails if it lacks a setting of the request that was
+// just applied: an older host ignores the fields that it does not know.
+func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyRequest) error {
+	reply, err := c.Status(applied.GetService())
 	if err != nil {
 		return err
 	}
 	policy := reply.GetPolicy()
 	if policy == nil {
 		policy = &donav1.ServicePolicy{Residency: reply.GetConfig().GetResidency()}
+	}
+	var ignored []string
+	for flag, missing := range map[string]bool{
+		"--last-resort":       applied.LastResort != nil && !applied.GetLastResort() && !policy.GetLastResortDisabled(),
+		"--reporter":          len(applied.GetReporters()) > 0 && len(policy.GetReporters()) == 0,
+		"--hold-new-variants": applied.GetHoldNewVariants() && !policy.GetHoldNewVariants(),
+		"--audit-per-batch":   applied.GetAuditPerBatch() && !policy.GetAuditPerBatch(),
+	} {
+		if missing {
+			ignored = append(ignored, flag)
+		}
+	}
+	if slices.Sort(ignored); len(ignored) > 0 {
+		return cliapp.Failf("UNIMPLEMENTED", "the host ignored %s because it is older than this CLI; any other settings were applied", strings.Join(ignored, " and "))
 	}
 	for _, warning := range reply.GetWarnings() {
 		a.Warnf("%s", warning)
