@@ -8,8 +8,14 @@ import (
 	"syscall"
 )
 
+// StopSignals are the signals that can stop a command, by name.
+var StopSignals = map[string]syscall.Signal{
+	"TERM": syscall.SIGTERM, "INT": syscall.SIGINT, "QUIT": syscall.SIGQUIT, "HUP": syscall.SIGHUP,
+	"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH,
+}
+
 // terminatedCode is the exit code of a command that does not handle terminate.
-const terminatedCode = 128 + uint32(syscall.SIGTERM)
+func terminatedCode(signal syscall.Signal) uint32 { return 128 + uint32(signal) }
 
 // guard starts a watchdog that kills the process group when its stdin closes, which
 // happens however this process dies. A parent-death signal alone would miss worker
@@ -29,9 +35,9 @@ func guard(pgid int) (release func(), err error) {
 	}, nil
 }
 
-func (c *child) terminate() {
-	_ = syscall.Kill(-c.cmd.Process.Pid, syscall.SIGTERM)
-	_ = syscall.Kill(-c.cmd.Process.Pid, syscall.SIGCONT) // a stopped process cannot handle SIGTERM
+func (c *child) terminate(signal syscall.Signal) {
+	_ = syscall.Kill(-c.cmd.Process.Pid, signal)
+	_ = syscall.Kill(-c.cmd.Process.Pid, syscall.SIGCONT) // a stopped process cannot handle signals
 }
 
 func (c *child) kill() {

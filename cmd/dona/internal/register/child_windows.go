@@ -7,8 +7,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
+// StopSignals are the signals that can stop a command, by name. TERM stands for Ctrl-Break.
+var StopSignals = map[string]syscall.Signal{"TERM": syscall.SIGTERM}
+
 // terminatedCode is the exit code of a command that does not handle terminate.
-const terminatedCode = uint32(windows.STATUS_CONTROL_C_EXIT)
+func terminatedCode(syscall.Signal) uint32 { return uint32(windows.STATUS_CONTROL_C_EXIT) }
 
 func childAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{CreationFlags: windows.CREATE_NEW_PROCESS_GROUP}
@@ -41,7 +44,7 @@ var killOnClose = windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{
 	BasicLimitInformation: windows.JOBOBJECT_BASIC_LIMIT_INFORMATION{LimitFlags: windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE},
 }
 
-func (c *child) terminate() {
+func (c *child) terminate(syscall.Signal) {
 	if windows.GenerateConsoleCtrlEvent(windows.CTRL_BREAK_EVENT, uint32(c.cmd.Process.Pid)) != nil {
 		c.kill() // there is no console
 	}

@@ -2,11 +2,13 @@ package register
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/delay"
@@ -14,6 +16,7 @@ import (
 
 const (
 	startupInterval = 100 * time.Millisecond
+	slowStartup     = 3 * time.Second // from then on, the host is told why the check fails
 	recoveryPasses  = 2
 	maxHealthBody   = 64 << 10
 )
@@ -21,21 +24,40 @@ const (
 // Health configures the application's health check.
 type Health struct {
 	URL      string // empty = TCP connect to the endpoint's address
+	Host     string // Host header and TLS server name; empty = that of URL
 	Interval time.Duration
 	Timeout  time.Duration
 	Failures int // consecutive failures that make the application unhealthy
 }
 
-// healthClient ignores proxy variables and opens a connection per check, so that it
-// detects an application that has stopped accepting connections.
-var healthClient = &http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true},
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+// healthChange is a new state of the application.
+type healthChange struct {
+	starting bool  // it has not been healthy yet
+	cause    error // nil = healthy
 }
 
+// check returns an error that is fit for the host's status: it omits the URL's credentials
+// and query, and stays the same while the cause does.
 func (h Health) check(ctx context.Context, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, h.Timeout)
 	defer cancel()
+	err := h.probe(ctx, address)
+	if u, ok := errors.AsType[*url.Error](err); ok {
+		err = u.Err
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err
+	}
+	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
+		err = fmt.Errorf("no response within %s", h.Timeout)
+	}
+	if err != nil {
+		return fmt.Errorf("health check failed: %w", err)
+	}
+	return nil
+}
+
+func (h Health) probe(ctx context.Context, address string) error {
 	if h.URL == "" {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err == nil {
@@ -47,38 +69,47 @@ func (h Health) check(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
+	req.Host = h.Host
 	req.Header.Set("User-Agent", "dona-register")
-	resp, err := healthClient.Do(req)
+	// The client ignores proxy variables and opens a connection per check, so that it detects
+	// an application that has stopped accepting connections.
+	client := &http.Client{
+		Transport:     &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: (&url.URL{Host: h.Host}).Hostname()}},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxHealthBody))
 	if resp.StatusCode < 200 || resp.StatusCode > 399 {
-		return fmt.Errorf("%s returned status %d", req.URL.Redacted(), resp.StatusCode)
+		return fmt.Errorf("GET %s returned status %d", req.URL.EscapedPath(), resp.StatusCode)
 	}
 	return err
 }
 
-// watch sends each change of health, starting with true, until ctx is done.
-func (h Health) watch(ctx context.Context, address string, changes chan<- bool, log *slog.Logger) {
-	if !h.awaitStartup(ctx, address, log) {
+// watchHealth reports each change of health until ctx is done.
+func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChange) {
+	report := func(c healthChange) {
+		select {
+		case changes <- c:
+		case <-ctx.Done():
+		}
+	}
+	if !s.awaitStartup(ctx, report) {
 		return
 	}
+	var err error
 	for healthy := true; ; healthy = !healthy {
-		select {
-		case changes <- healthy:
-		case <-ctx.Done():
-			return
-		}
+		report(healthChange{cause: err})
 		threshold := recoveryPasses
 		if healthy {
-			threshold = h.Failures
+			threshold = s.Health.Failures
 		}
-		var err error
-		for streak := 0; streak < threshold && delay.Sleep(ctx, h.Interval) == nil; {
+		for streak := 0; streak < threshold && delay.Sleep(ctx, s.Health.Interval) == nil; {
 			streak++
-			if err = h.check(ctx, address); (err == nil) == healthy {
+			if err = s.Health.check(ctx, s.Endpoint.Address); (err == nil) == healthy {
 				streak = 0
 			}
 		}
@@ -86,31 +117,47 @@ func (h Health) watch(ctx context.Context, address string, changes chan<- bool, 
 		case ctx.Err() != nil:
 			return
 		case healthy:
-			log.Warn("application is unhealthy; withdrawing the endpoint", "error", err)
+			s.Log.Warn("application is unhealthy; withdrawing the endpoint", "error", err)
 		default:
-			log.Info("application recovered; restoring the endpoint")
+			s.Log.Info("application recovered; restoring the endpoint")
 		}
 	}
 }
 
 // awaitStartup also connects to the address itself: a health URL can pass while the
 // advertised address is wrong.
-func (h Health) awaitStartup(ctx context.Context, address string, log *slog.Logger) bool {
-	pause, nextLog := min(startupInterval, h.Interval), time.Now().Add(3*time.Second)
+func (s *supervisor) awaitStartup(ctx context.Context, report func(healthChange)) bool {
+	h, address := s.Health, s.Endpoint.Address
+	pause, slow, logged := min(startupInterval, h.Interval), time.Now().Add(slowStartup), time.Time{}
 	for {
 		err := h.check(ctx, address)
 		if err == nil && h.URL != "" {
 			err = Health{Timeout: h.Timeout}.check(ctx, address)
 		}
 		if err == nil {
+			err = s.checkListener()
+		}
+		if err == nil {
 			return true
 		}
-		if time.Now().After(nextLog) {
-			log.Warn("waiting for the application to become healthy", "error", err)
-			pause, nextLog = h.Interval, time.Now().Add(30*time.Second)
+		if ctx.Err() == nil && time.Now().After(slow) {
+			pause = h.Interval
+			report(healthChange{starting: true, cause: err})
+			if time.Since(logged) > 30*time.Second {
+				s.Log.Warn("waiting for the application to become healthy", "address", address, "error", err)
+				logged = time.Now()
+			}
 		}
 		if delay.Sleep(ctx, pause) != nil {
 			return false
 		}
 	}
+}
+
+// checkListener returns an error if a process other than the command listens on OwnPort.
+func (s *supervisor) checkListener() error {
+	if s.OwnPort != 0 && foreignListener(s.OwnPort, s.Command.Process.Pid) {
+		return fmt.Errorf("another process listens on port %d; if it forwards to the command's container, set --check-listener=false", s.OwnPort)
+	}
+	return nil
 }

@@ -1,10 +1,11 @@
-// Package register implements dona register: it keeps an application's address
+// Package register is the core of dona register and dona run: it keeps an application's address
 // registered while the application is healthy, optionally runs the application, and
 // drains the endpoint before stopping it.
 package register
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -36,6 +37,8 @@ type Config struct {
 	Endpoint     dona.OwnEndpoint
 	Health       Health
 	Command      *exec.Cmd // not started; nil if the application is managed elsewhere
+	OwnPort      int       // if set, only the processes of Command may listen on this port
+	StopSignal   syscall.Signal
 	DrainTimeout time.Duration
 	StopTimeout  time.Duration
 	Stop         <-chan os.Signal // the first signal drains; each later one skips a wait
@@ -43,7 +46,7 @@ type Config struct {
 	Log          *slog.Logger
 }
 
-// ExitError reports that the command failed.
+// ExitError reports that the command failed, or exited without being told to.
 type ExitError struct {
 	Code  int // as in a shell: the exit status, or 128 plus the signal number
 	state string
@@ -56,10 +59,11 @@ type supervisor struct {
 	child        *child             // nil without a command
 	exited       <-chan struct{}    // nil without a command
 	registration *dona.Registration // nil until the first passing health check
+	starting     *dona.Registration // reports a slow start until then; nil otherwise
 }
 
-// Run returns after a stop signal, the command's exit, or a permanent rejection by a
-// host. The endpoint is deregistered and the command's processes are stopped by then.
+// Run returns after a stop signal, the end of ctx, the command's exit, or a permanent rejection
+// by a host. The endpoint is deregistered and the command's processes are stopped by then.
 func Run(ctx context.Context, c Config) (err error) {
 	s := &supervisor{Config: c}
 	if c.Command != nil {
@@ -77,11 +81,17 @@ func Run(ctx context.Context, c Config) (err error) {
 	ctx = context.WithoutCancel(ctx)
 	if crashed {
 		s.Log.Error("command exited unexpectedly; it must keep running in the foreground", "status", c.Command.ProcessState.String())
-		err = s.setFailed(ctx, true)
+		// Losing the port is not the variant's fault, and its address must not be registered.
+		if s.registration == nil {
+			err = s.checkListener()
+		}
+		if err == nil {
+			err = s.setHealth(ctx, healthChange{cause: &ExitError{state: c.Command.ProcessState.String()}})
+		}
 	} else if err == nil {
 		s.drain(ctx)
 	}
-	s.deregister(ctx)
+	s.deregister(ctx, s.registration, s.starting)
 	if s.child == nil {
 		return err
 	}
@@ -94,7 +104,7 @@ func Run(ctx context.Context, c Config) (err error) {
 	if ws, ok := state.Sys().(syscall.WaitStatus); ok && ws.Signaled() {
 		code = 128 + int(ws.Signal())
 	}
-	if code == 0 || !crashed && uint32(code) == terminatedCode {
+	if !crashed && (code == 0 || uint32(code) == terminatedCode(s.StopSignal)) {
 		return nil
 	}
 	return &ExitError{Code: code, state: state.String()}
@@ -106,8 +116,8 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 	defer checks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	health := make(chan bool)
-	checks.Go(func() { s.Health.watch(ctx, s.Endpoint.Address, health, s.Log) })
+	health := make(chan healthChange)
+	checks.Go(func() { s.watchHealth(ctx, health) })
 	tick := time.NewTicker(statusInterval)
 	defer tick.Stop()
 	for lease := ""; ; {
@@ -125,9 +135,13 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 			case <-time.After(signalSkew):
 				return true, nil
 			}
-		case healthy := <-health:
-			if err := s.setFailed(ctx, !healthy); err != nil {
+		case change := <-health:
+			if err := s.setHealth(context.WithoutCancel(ctx), change); err != nil {
 				return false, err
+			}
+			if s.starting != nil && s.registration != nil {
+				s.deregister(ctx, s.starting)
+				s.starting = nil
 			}
 		case <-tick.C:
 			if s.registration == nil {
@@ -156,14 +170,22 @@ func permanent(err error) bool {
 	return false
 }
 
-// setFailed registers on first use, so a crash during startup is also reported.
-func (s *supervisor) setFailed(ctx context.Context, failed bool) (err error) {
-	if s.registration != nil {
-		s.registration.SetFailed(failed)
+// setHealth registers on first use, so a crash during startup is also reported.
+func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err error) {
+	r, e := &s.registration, s.Endpoint
+	if change.cause != nil {
+		e.Failed, e.Failure = !change.starting, change.cause.Error()
+	}
+	if change.starting {
+		// With its own ID, it neither replaces an endpoint that serves nor uses up the time
+		// over which the host ramps up a new endpoint's traffic.
+		r, e.ID = &s.starting, fmt.Sprintf("starting-%.8x", sha256.Sum256([]byte(e.ID)))
+	}
+	if *r != nil {
+		(*r).SetHealth(e.Failed, e.Failure)
 		return nil
 	}
-	s.Endpoint.Failed = failed
-	s.registration, err = s.Client.Register(ctx, s.Endpoint)
+	*r, err = s.Client.Register(ctx, e)
 	return err
 }
 
@@ -193,14 +215,16 @@ func (s *supervisor) drain(ctx context.Context) {
 	<-done
 }
 
-func (s *supervisor) deregister(ctx context.Context) {
-	if s.registration == nil {
-		return
-	}
+func (s *supervisor) deregister(ctx context.Context, registrations ...*dona.Registration) {
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
-	if err := s.registration.Close(ctx); err != nil {
-		s.Log.Warn("no host confirmed the deregistration", "error", err)
+	for _, r := range registrations {
+		if r == nil {
+			continue
+		}
+		if err := r.Close(ctx); err != nil {
+			s.Log.Warn("no host confirmed the deregistration", "error", err)
+		}
 	}
 }
 
@@ -212,7 +236,7 @@ func (s *supervisor) stopChild() {
 		return
 	}
 	s.Log.Info("stopping the command; signal again to kill it", "timeout", s.StopTimeout)
-	s.child.terminate()
+	s.child.terminate(s.StopSignal)
 	timeout := time.After(s.StopTimeout)
 	for !s.child.gone() {
 		select {

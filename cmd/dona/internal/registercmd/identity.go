@@ -15,12 +15,9 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 )
 
-// checkRegisterIdentity rejects an identity that cannot register the service. The SDK
-// treats a failed handshake as an outage and would retry it forever.
-func checkRegisterIdentity(ctx context.Context, a *cliapp.App, w *workload.Workload, service string) error {
-	if w.Identity != nil && w.Service != service {
-		return cliapp.Configf("identity %s cannot register endpoints of %s; use one issued with a token from \"dona svid token create --service %[2]s\"", w.Identity.ID(), service)
-	}
+// checkHandshake rejects an identity that does not fit the hosts. The SDK treats a failed
+// handshake as an outage and would retry it forever.
+func checkHandshake(ctx context.Context, a *cliapp.App, w *workload.Workload) error {
 	target, err := a.HostAddress()
 	if err != nil {
 		return err

@@ -1,11 +1,40 @@
 package registercmd
 
 import (
+	"net"
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
 )
+
+// Without the lock, 200 picks of 2,000 ports would almost certainly collide.
+func TestReservedPortsAreDistinctBeforeTheyAreBound(t *testing.T) {
+	seen := map[int]bool{}
+	for range 200 {
+		port, lock, err := reservePort()
+		if err != nil || seen[port] {
+			t.Fatalf("port %d is a duplicate or unavailable: %v", port, err)
+		}
+		t.Cleanup(func() { _ = lock.Close() })
+		seen[port] = true
+	}
+	for port := range seen {
+		listener, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = listener.Close()
+	}
+}
+
+func TestLocalHostsGiveALoopbackAddress(t *testing.T) {
+	if ip, err := ownIP(t.Context(), &cliapp.App{Host: "127.0.0.1:1,localhost:2"}); ip != "127.0.0.1" {
+		t.Errorf("got %q, %v", ip, err)
+	}
+}
 
 func TestDefaultEndpointIDsAreValidAndDistinct(t *testing.T) {
 	long := strings.Repeat("a.", 100)

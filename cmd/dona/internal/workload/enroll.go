@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -15,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
@@ -119,10 +122,26 @@ func openIdentity(ctx context.Context, a *cliapp.App, hosts string, from TokenFl
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	rotating, err := identity.NewRotating(ctx, config)
+	if err != nil && openErr != nil && awaitIdentity(ctx, dir) {
+		rotating, err = identity.NewRotating(ctx, config)
+	}
 	if err != nil {
 		return nil, IssueError(cmp.Or(config.Bootstrap, hosts), err)
 	}
 	return rotatingIdentity{rotating}, nil
+}
+
+// awaitIdentity reports whether an identity appears in dir shortly. Of the instances that start
+// together on one empty directory, only the first can use a single-use token.
+func awaitIdentity(ctx context.Context, dir string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	for delay.Sleep(ctx, 50*time.Millisecond) == nil {
+		if _, err := os.Stat(filepath.Join(dir, svidfile.CertFile)); err == nil { // it is written last
+			return true
+		}
+	}
+	return false
 }
 
 // rotatingIdentity adapts identity.Rotating to cliapp.IdentitySource.

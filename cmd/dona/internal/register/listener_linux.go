@@ -1,0 +1,58 @@
+package register
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// foreignListener reports whether a TCP listener on port belongs to neither the process group
+// nor the descendants of pid. It returns false if it cannot inspect one of those.
+func foreignListener(port, pid int) bool {
+	sockets := listeners(port)
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, dir := range processes {
+		if !belongsTo(filepath.Base(dir), strconv.Itoa(pid)) {
+			continue
+		}
+		files, err := os.ReadDir(dir + "/fd")
+		if errors.Is(err, fs.ErrPermission) {
+			return false
+		}
+		for _, file := range files {
+			target, err := os.Readlink(dir + "/fd/" + file.Name())
+			if errors.Is(err, fs.ErrPermission) {
+				return false
+			}
+			delete(sockets, target)
+		}
+	}
+	return len(sockets) > 0
+}
+
+// listeners returns the sockets that listen on port, named as in /proc/PID/fd.
+func listeners(port int) map[string]bool {
+	const address, state, inode, listening = 1, 3, 9, "0A"
+	sockets, suffix := map[string]bool{}, fmt.Sprintf(":%04X", port)
+	for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
+		table, _ := os.ReadFile(file) // missing if the protocol is disabled
+		for line := range strings.Lines(string(table)) {
+			if f := strings.Fields(line); len(f) > inode && f[state] == listening && strings.HasSuffix(f[address], suffix) {
+				sockets["socket:["+f[inode]+"]"] = true
+			}
+		}
+	}
+	return sockets
+}
+
+// belongsTo reports whether a live process or one of its ancestors is in the group of leader.
+func belongsTo(pid, leader string) bool {
+	const state, parent, group = 0, 1, 2             // the fields after the command's name
+	stat, _ := os.ReadFile("/proc/" + pid + "/stat") // missing if it has exited, and for PID 0
+	f := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+	return len(f) > group && f[state] != "Z" && (f[group] == leader || belongsTo(f[parent], leader))
+}
