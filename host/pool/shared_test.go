@@ -163,7 +163,7 @@ func TestModelOverRedis(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	server := redistest.Start(t, redistest.Safe...)
+	server := redistest.Start(t, "maxmemory-policy", "noeviction") // it is never restarted, so it needs no log
 	var mu sync.Mutex
 	seen := map[string]int{}
 	t.Cleanup(func() { t.Logf("over %d seeds: %v", *redisSeeds, seen) })
