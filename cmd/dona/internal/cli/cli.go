@@ -76,7 +76,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root := cliapp.Group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		attestcmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
-		storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
+		registercmd.RunCommand(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)
@@ -84,7 +84,8 @@ func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 
 Exit codes: 0 success, 1 operation failed, 2 invalid command line,
 3 invalid configuration, 4 safety check failed, 5 verification failed or
-diff found changes, 130 interrupted.`
+diff found changes, 9 a watch lost its host, 130 interrupted. dona run and
+dona rollout watch have more; see their help.`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root.PersistentFlags())

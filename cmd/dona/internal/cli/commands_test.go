@@ -85,7 +85,7 @@ var withoutHost = map[string]int{
 	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
-	"proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "xds bootstrap": cliapp.ExitUsage,
+	"proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "xds bootstrap": cliapp.ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on
@@ -214,6 +214,14 @@ func TestRegisterRejectsInvalidArguments(t *testing.T) {
 		valid + "--health localhost:1/healthz":    "--health must",
 		valid + "--health-failures 0":             "--health-failures must be positive",
 		valid + "--drain-timeout -1s":             "--drain-timeout must be positive",
+		valid + "--release api/7":                 "--release must",
+		valid + "--release 0":                     "--release must",
+		valid + "--label tier":                    "--label must",
+		valid + "--label a=1 --label a=2":         "--label must",
+		valid + "--label =1":                      "--label keys",
+		valid + "--stop-signal KILL":              "--stop-signal must be one of",
+		valid + "--health-host shop":              "--health-host requires --health",
+		valid + "--health / --health-host a/b":    "--health-host must",
 		valid + "server":                          "put -- before",
 		valid + "--":                              "expected a command",
 		valid + "-- ./no-such-program":            "cannot run the command",

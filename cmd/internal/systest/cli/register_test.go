@@ -52,8 +52,9 @@ func TestRegisterFollowsHealthAcrossHostOutages(t *testing.T) {
 	p := s.start("register", "dona register web --variant v1 --region eu --address %s --health /healthz --health-interval 100ms", app)
 	p.WaitForOutput("status 503")
 	host := s.startHost("--dev")
-	if got := s.status().GetConfig().GetEndpoints(); len(got) > 0 {
-		t.Fatalf("registered before it was healthy: %v", got)
+	s.expectEndpoints(0, 1) // it only reports why the check fails
+	if got := s.status().GetConfig().GetLastResort().GetEndpoints(); len(got) > 0 {
+		t.Fatalf("a last resort before it was healthy: %v", got)
 	}
 	healthy.Store(true)
 	s.expectEndpoints(1, 0)
