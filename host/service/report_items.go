@@ -142,10 +142,13 @@ func decisionOf(e *donav1.AuditEvent) decision {
 	return d
 }
 
+// maxRouteLen is the limit of CallOutcome.route, in bytes.
+const maxRouteLen = 256
+
 func validCall(c *donav1.CallOutcome) bool {
 	return c != nil && (c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
 		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
-		limits.Text(c.Code, limits.CodeLen) == nil &&
+		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
 		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem
 }
 

@@ -30,6 +30,7 @@ func (s *Service) apply(program *decide.Program) {
 		}
 	}
 	s.calls.Update(ids, program.Withdrawn)
+	s.calls.Routes.Update(s.held.snapshot.Config().GetWeights())
 	s.outliers.retain(program)
 	st := &state{program: program}
 	s.guard.Store(nil)

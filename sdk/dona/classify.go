@@ -13,7 +13,7 @@ import (
 // Classify is for Failure functions that override only some statuses. It returns a
 // response's gRPC code or else its HTTP status, and whether that is a failure by default.
 func Classify(resp *http.Response) (status int, failure bool) {
-	if resp.StatusCode != http.StatusOK || !isGRPC(contentType(resp.Header)) {
+	if !hasGRPCStatus(resp) {
 		return resp.StatusCode, resp.StatusCode >= http.StatusInternalServerError
 	}
 	code, err := strconv.ParseUint(cmp.Or(resp.Header.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Status")), 10, 31)

@@ -116,7 +116,9 @@ type Outcome struct {
 
 // Done ends the call and queues its outcome for the host. It never blocks, and does nothing if
 // the pick has already ended.
-func (p *Pick) Done(o Outcome) {
+func (p *Pick) Done(o Outcome) { p.done(o, "") }
+
+func (p *Pick) done(o Outcome, route string) {
 	if p.load == nil {
 		return
 	}
@@ -131,7 +133,7 @@ func (p *Pick) Done(o Outcome) {
 	}
 	p.load.End()
 	p.load = nil
-	p.service.client.reporter.Outcome(p.program, p.index, report.Outcome(o))
+	p.service.client.reporter.Outcome(p.program, p.index, report.Outcome{Success: o.Success, Latency: o.Latency, Code: o.Code, Route: route})
 	if p.ended != nil {
 		p.ended(o, true)
 	}
@@ -158,7 +160,7 @@ func (p *Pick) report(r flight.Result) {
 	case flight.Abandoned:
 		p.Abandon(r.Latency)
 	default:
-		p.Done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code})
+		p.done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route)
 	}
 }
 

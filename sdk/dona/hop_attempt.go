@@ -30,8 +30,10 @@ type attempt struct {
 	grpcDeadline time.Time
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
-	refused      bool // the endpoint refused the connection
-	grpc         bool // the response is gRPC and its status comes in the trailers
+	refused      bool       // the endpoint refused the connection
+	method       string     // the path of a gRPC or gRPC-Web request
+	grpc         bool       // the response is gRPC or gRPC-Web
+	web          *webFrames // nil unless the response is gRPC-Web
 
 	resp   *http.Response
 	body   io.ReadCloser
@@ -80,8 +82,12 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 		ctx, a.cancel = context.WithCancelCause(ctx)
 		a.call.Aborter = a
 	}
-	if isGRPC(contentType(req.Header)) {
-		a.call.Duplex, a.grpcDeadline = true, grpcDeadline(req.Header)
+	routes, kind := &h.service.calls.Routes, contentType(req.Header)
+	if isGRPC(kind) || isGRPCWeb(kind) {
+		a.method, a.grpcDeadline = req.URL.Path, grpcDeadline(req.Header)
+		a.call.Duplex, a.call.Route = isGRPC(kind), routes.GRPC(a.method)
+	} else {
+		a.call.Route = routes.HTTP(req.Method, req.URL.Path)
 	}
 	if req.URL.Scheme == "https" && !safeMethod(req.Method) {
 		// Handshake errors have no type that shows that nothing was sent.
@@ -93,6 +99,9 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	out := req.WithContext(ctx)
 	if h.inbound == nil {
 		out.Header = req.Header.Clone() // the application's base transport may add to it
+	}
+	if isGRPCWeb(kind) && routes.InRollout() {
+		out.Header.Del("Accept-Encoding") // a compressed body would hide the status
 	}
 	if out.Host == "" {
 		out.Host = req.URL.Host

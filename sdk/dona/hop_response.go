@@ -1,6 +1,7 @@
 package dona
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net/http"
@@ -19,10 +20,16 @@ func (a *attempt) wrap(resp *http.Response) {
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
 	resp.Body = a
-	if a.grpc = resp.StatusCode == http.StatusOK && isGRPC(kind); a.grpc {
+	if a.grpc = hasGRPCStatus(resp); a.grpc {
 		a.status = flight.GRPCStatus(codes.OK)
-		if resp.Header.Get("Grpc-Status") != "" {
+		switch {
+		case resp.Header.Get("Grpc-Status") != "", a.body == http.NoBody:
 			a.endGRPC(resp.Header)
+		case !isGRPCWeb(kind):
+		case !strings.EqualFold(cmp.Or(resp.Header.Get("Content-Encoding"), "identity"), "identity"):
+			a.status = flight.Status{Unreadable: true}
+		default:
+			a.web = &webFrames{text: strings.HasPrefix(kind, "application/grpc-web-text")}
 		}
 		return
 	}
@@ -32,6 +39,10 @@ func (a *attempt) wrap(resp *http.Response) {
 	}
 	if a.hop.failure != nil {
 		a.status.Failure = a.hop.failure(resp)
+	}
+	// A plain response to a method that used to work means that the endpoint lost its handler.
+	if a.method != "" && (resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusNotFound) && a.hop.service.calls.Routes.Served(a.method) {
+		a.status.Failure = true
 	}
 	if writer, ok := a.body.(io.Writer); ok {
 		resp.Body = &duplex{a, writer}
@@ -58,9 +69,16 @@ func (a *attempt) Read(p []byte) (int, error) {
 			a.call.Established()
 		}
 	}
+	// Callers may stop reading after the trailer frame.
+	if a.web != nil && !a.web.done && a.web.scan(p[:n]) {
+		fields, readable := a.web.fields()
+		a.status.Unreadable = !readable
+		a.endGRPC(fields)
+	}
 	switch {
 	case err == nil, eof && a.upgraded.Load(): // half-closed: the caller may still write
 		return n, err
+	case eof && a.web != nil && a.web.done: // already ended
 	case eof && a.grpc:
 		a.endGRPC(a.resp.Trailer)
 	case eof && a.status.Failure && a.upload.failure() != nil:
@@ -84,6 +102,10 @@ func (a *attempt) Close() error {
 
 // endGRPC ends the attempt with the grpc-status in fields.
 func (a *attempt) endGRPC(fields http.Header) {
+	if a.status.Unreadable {
+		a.end(flight.Completed, a.status)
+		return
+	}
 	number, err := strconv.ParseUint(fields.Get("Grpc-Status"), 10, 32)
 	code := codes.Code(number)
 	if err != nil {
@@ -96,9 +118,17 @@ func (a *attempt) endGRPC(fields http.Header) {
 			return
 		}
 	}
+	if routes := &a.hop.service.calls.Routes; code == codes.OK {
+		routes.MarkServed(a.method)
+	} else if code == codes.Unimplemented && a.hop.inbound != nil && !routes.Served(a.method) {
+		a.end(flight.CallerError, a.status) // outside clients can send any method name
+		return
+	}
 	status := flight.GRPCStatus(code)
 	if a.hop.failure != nil {
-		status.Failure = a.hop.failure(a.resp)
+		resp := *a.resp // a proxy would forward trailers that were added to the original
+		resp.Trailer = fields
+		status.Failure = a.hop.failure(&resp)
 	}
 	a.end(flight.Completed, status)
 }
@@ -124,7 +154,15 @@ func contentType(h http.Header) string {
 	return ""
 }
 
-// isGRPC excludes gRPC-Web, which carries its status in the body.
+// hasGRPCStatus reports whether a response is evaluated by its gRPC status. A gRPC-Web
+// response without a body may lack a content type.
+func hasGRPCStatus(resp *http.Response) bool {
+	kind := contentType(resp.Header)
+	return resp.StatusCode == http.StatusOK && (isGRPC(kind) || isGRPCWeb(kind)) ||
+		resp.Request != nil && isGRPCWeb(contentType(resp.Request.Header)) && resp.Header.Get("Grpc-Status") != ""
+}
+
+// isGRPC excludes gRPC-Web.
 func isGRPC(contentType string) bool {
 	rest, ok := strings.CutPrefix(contentType, "application/grpc")
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')

@@ -20,7 +20,7 @@ type TransportConfig struct {
 	// results in ErrUpstreamTimeout. 0 = none.
 	Timeout time.Duration
 	// Failure reports whether a response counts against its endpoint. It must not
-	// read the body. For gRPC it is called when grpc-status has arrived.
+	// read the body. For gRPC and gRPC-Web it is called when grpc-status has arrived.
 	// nil = status 500 and above, or the gRPC codes that donagrpc counts.
 	Failure func(*http.Response) bool
 }

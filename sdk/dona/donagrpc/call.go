@@ -30,6 +30,7 @@ func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 // start tracks an attempt on a ready connection.
 func (r *route) start(info balancer.PickInfo, pick *dona.Pick) *call {
 	c := r.newCall(info.Ctx, pick)
+	c.Route = r.calls.Routes.GRPC(info.FullMethodName)
 	if s, ok := info.Ctx.Value(streamKey{}).(*stream); ok && s.method == info.FullMethodName {
 		c.StreamMethod, c.Duplex, c.Aborter = true, true, s
 		defer s.attempt.Store(c)

@@ -153,3 +153,24 @@ func TestHealthCheckConfig(t *testing.T) {
 		}
 	})
 }
+
+func TestMethodsAreReportedDuringRollouts(t *testing.T) {
+	for rollout, want := range map[bool]string{true: "/grpc.testing.TestService/UnaryCall", false: ""} {
+		synctest.Test(t, func(t *testing.T) {
+			s := donatest.Canary(1)
+			s.Weights[0].UnderAnalysis = rollout
+			n := donatest.NewNetwork(t, s)
+			serveSlowly(t, n, "canary-0", 0)
+			api := connect(t, n.Client, donagrpc.Config{}, grpc.WithContextDialer(n.Dial))
+			if _, err := api.UnaryCall(t.Context(), &grpc_testing.SimpleRequest{}); err != nil {
+				t.Fatal(err)
+			}
+			n.Expect("v2", "ok OK 0s")
+			for _, b := range n.Batches() {
+				if len(b.Calls) > 0 && b.Calls[0].Route != want {
+					t.Errorf("got %q, want %q", b.Calls[0].Route, want)
+				}
+			}
+		})
+	}
+}

@@ -45,14 +45,16 @@ var (
 
 // Status is the endpoint's response status. The zero value means no response.
 type Status struct {
-	Code    string
-	Failure bool
+	Code       string
+	Failure    bool
+	Unreadable bool // the response has a status, but it cannot be decoded
 }
 
 // Result is a classified call.
 type Result struct {
 	Class   Class
 	Code    string
+	Route   string
 	Latency time.Duration // time spent waiting for the endpoint; for a stream, until its first response
 	Aborted error         // why the Set aborted the call, or nil
 }
@@ -64,6 +66,7 @@ type Aborter interface{ Abort(cause error) }
 // Its methods are safe for concurrent use.
 type Call struct {
 	Endpoint, Variant string
+	Route             string        // from Routes
 	Timeout           time.Duration // longest wait without progress; 0 = none
 	Aborter           Aborter       // nil = cannot be interrupted
 	Duplex            bool          // the caller may pause its upload indefinitely
@@ -190,7 +193,7 @@ func (c *Call) End(how Ending, status Status) (Result, bool) {
 }
 
 func (c *Call) classify(how Ending, status Status, t time.Duration) Result {
-	r := Result{Class: Succeeded, Code: status.Code, Latency: c.waited, Aborted: c.aborted}
+	r := Result{Class: Succeeded, Code: status.Code, Route: c.Route, Latency: c.waited, Aborted: c.aborted}
 	if c.waiting() {
 		r.Latency += t - c.changed
 	}
@@ -219,6 +222,8 @@ func (c *Call) classify(how Ending, status Status, t time.Duration) Result {
 		r.Class, r.Code = Failed, "unreachable"
 	case how == Broken && !(stream && c.draining):
 		r.Class, r.Code = Failed, "reset"
+	case status.Unreadable:
+		r.Class = Unreported
 	case status.Failure:
 		r.Class = Failed
 	case c.silent && c.waiting() && c.aborted == nil && (how == Cancelled || how == Expired):

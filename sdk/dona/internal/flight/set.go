@@ -44,6 +44,7 @@ type Set struct {
 	Service string
 	Grace   time.Duration // before streams on a withdrawn variant are closed; 0 = never
 	Publish func(service string, open []*donav1.OpenCalls)
+	Routes  Routes
 
 	mu        sync.Mutex
 	head      *Call

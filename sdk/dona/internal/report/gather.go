@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"strings"
 	"time"
+	"unique"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -20,6 +21,8 @@ const (
 	maxAudits    = 896
 	maxCode      = 32
 	maxID        = 128
+	// Beyond maxNamed items, calls lose their route, so that they aggregate and still fit.
+	maxNamed = maxCalls * 3 / 4
 )
 
 // auditPeriod is how many seconds of equal decisions share an item. The host only checks
@@ -46,6 +49,7 @@ type callKey struct {
 	latency   uint64 // microseconds, rounded
 	second    int64
 	code      string
+	route     string
 }
 
 // exposureKey is a unit on a snapshot. Flags are told apart by bits, so that a
@@ -92,7 +96,13 @@ func (g *gather) half() bool {
 // add takes in one event and returns how many things had no room.
 func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	if e.view == nil {
-		k := callKey{e.program, e.endpoint, e.success, e.denied, round(uint64(e.latency)), now.Unix(), clean(e.text, maxCode)}
+		code, route := e.text[:len(e.text)-int(e.missed)], e.text[len(e.text)-int(e.missed):]
+		if len(g.calls)+len(g.failures) >= maxNamed {
+			route = ""
+		} else if e.unitLen > 0 {
+			route = unique.Make(string(e.unit[:e.unitLen])).Value()
+		}
+		k := callKey{e.program, e.endpoint, e.success, e.denied, round(uint64(e.latency)), now.Unix(), clean(code, maxCode), route}
 		if !e.success {
 			return g.addFailure(k)
 		}
@@ -235,7 +245,7 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 			*list = append(*list, &donav1.CallOutcome{
 				Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
 				UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: *n,
-				LastResort: k.program.LastResort(k.endpoint),
+				LastResort: k.program.LastResort(k.endpoint), Route: k.route,
 			})
 		}
 	}

@@ -39,6 +39,7 @@ type Outcome struct {
 	Success bool
 	Latency time.Duration
 	Code    string
+	Route   string // a declared route or a gRPC method; empty = neither
 }
 
 // Stats are counts since the start.
@@ -208,6 +209,7 @@ func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, ab
 func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandoned bool) {
 	e.program, e.view, e.endpoint, e.denied = p, nil, endpoint, abandoned
 	e.success, e.latency, e.text = o.Success, uint32(min(max(0, o.Latency.Microseconds()), math.MaxUint32)), o.Code
+	e.setRoute(o.Route)
 }
 
 // rouse wakes the folder when it sleeps, and hurries it each time half a ring was

@@ -10,13 +10,13 @@ import (
 
 // event is one thing to report, as it comes from a request: fixed in size, so that
 // noting it allocates nothing. It is two cache lines long, and an outcome needs
-// only the first: lines that go from writer to reader are what noting costs.
+// only the first unless it has a route: lines that go from writer to reader are what noting costs.
 type event struct {
 	turn atomic.Uint64 // whose turn the slot is; see ring
 
 	program  *decide.Program
 	view     *decide.View // of a decision; nil for an outcome
-	missed   uint64       // of a decision
+	missed   uint64       // of a decision; for an outcome, see setRoute
 	text     string       // code of an outcome, id of a decision
 	endpoint int32
 	flag     int32  // of a decision
@@ -42,6 +42,16 @@ func (e *event) setUnit(text string) {
 	sum := sha256.Sum256(long[:copy(long[:], text)])
 	e.unitLen = -1
 	copy(e.unit[:], sum[:])
+}
+
+// setRoute stores an outcome's route in place of the unit. A route that does not fit is
+// appended to the code, and missed is its length.
+func (e *event) setRoute(route string) {
+	if e.missed, e.unitLen = 0, 0; len(route) > maxInlineUnit {
+		e.text, e.missed = e.text+route, uint64(len(route))
+	} else if route != "" {
+		e.unitLen = int8(copy(e.unit[:], route))
+	}
 }
 
 // unit is a unit as an event has it, in a form that can be compared.
