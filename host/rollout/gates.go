@@ -30,6 +30,9 @@ const (
 
 // builtinChecks evaluates the clients' reports. The error gate comes last.
 func (s State) builtinChecks(e Evidence, now time.Time) []Check {
+	if e.Traffic.warmupLeft > 0 {
+		return []Check{s.warmupCheck(e.Traffic)}
+	}
 	var checks []Check
 	if ms := s.Plan.spec.GetMaxLatencyMs(); ms > 0 {
 		checks = append(checks, s.latencyCheck(e, latencyName, time.Duration(ms)*time.Millisecond, s.Plan.compares()))
@@ -41,6 +44,9 @@ func (s State) builtinChecks(e Evidence, now time.Time) []Check {
 		checks = append(checks, c)
 	}
 	if c, applies := s.loadReportsCheck(e); applies {
+		checks = append(checks, c)
+	}
+	if c, applies := s.routesCheck(e); applies {
 		checks = append(checks, c)
 	}
 	return append(checks, explainLoadReports(s.errorCheck(e, now), e))
@@ -184,6 +190,10 @@ func (s State) latencyCheck(e Evidence, name string, limit time.Duration, relati
 	if c.Verdict != Pass && relative {
 		c = s.againstStable(c, e, slow, allowed, what)
 	}
+	// Below the minimum, a breach requires that fast calls could no longer make up for it.
+	if need := s.Plan.Gate.needed(); c.Verdict == Breach && r.total < need && (rate{r.bad, need}).value() <= allowed {
+		c.Verdict = Missing
+	}
 	return c
 }
 
@@ -200,7 +210,7 @@ func (s State) latencyRatioCheck(e Evidence, ratio float64) Check {
 	if timed(baseline) < minBaseline {
 		c := Check{Name: latencyRatioName, Provider: gateProvider, Bound: fmt.Sprintf("at most %g times stable", ratio)}
 		c.needsBaseline = s.starvesStable() && !e.fleet.stableDown
-		return s.waiveAtZero(c.with(Missing, "stable has served %d of the %d requests needed for a baseline", timed(baseline), minBaseline))
+		return s.waiveAtZero(c.with(Missing, "stable: %d of %d required requests", timed(baseline), minBaseline))
 	}
 	limit := time.Duration(ratio * float64(latencyAt(baseline, s.Plan.percentile())))
 	return s.latencyCheck(e, latencyRatioName, max(limit, time.Millisecond).Round(time.Microsecond), true)

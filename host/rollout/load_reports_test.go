@@ -29,7 +29,7 @@ func TestGatesThatLoadReportsCannotFeed(t *testing.T) {
 		{"max_latency_ms: 100", 0, 0, true, "--max-latency cannot apply to the 1000 of 1000"},
 		{"max_latency_ms: 100", 1, 0, true, "send 19 more"},
 		{"max_latency_ms: 100", 20, 0, false, "--max-latency cannot apply to the 1000 of 1020"},
-		{"max_latency_ratio: 2", 500, 0, true, "0 of the 10 requests needed for a baseline"},
+		{"max_latency_ratio: 2", 500, 0, true, "stable: 0 of 10 required requests"},
 		{"max_latency_ratio: 2", 500, 500, false, "--max-latency-ratio cannot apply"},
 		{"hang_seconds: 5", 0, 0, true, "--hang-after cannot apply"},
 		{`success_statuses: "NOT_FOUND"`, 0, 0, false, "--success-status cannot apply"},

@@ -78,3 +78,43 @@ func (r rates) breaches(margin float64) bool {
 	_, stable := r.stable.interval(holdZ)
 	return r.worse(margin, breachZ) && r.canary.bad >= minHung && r.canary.surprise(stable+margin) > breachSurprise/2
 }
+
+// The evidence functions return the logarithm of an e-process: the likelihood of the calls
+// averaged over all rates, divided by their highest likelihood under the null hypothesis.
+// If that hypothesis is true, the result ever reaches x with a probability of at most e^-x,
+// however often it is computed.
+
+// evidenceAbove tests the hypothesis that the true rate is at most limit.
+func (r rate) evidenceAbove(limit float64) float64 {
+	return r.logMixture() - r.logLikelihood(min(r.value(), limit))
+}
+
+// evidenceWorse tests the hypothesis that the canary's true rate is at most stable's.
+func (r rates) evidenceWorse() float64 {
+	if r.canary.total == 0 || r.stable.total == 0 {
+		return 0
+	}
+	c, s := r.canary.value(), r.stable.value()
+	if pooled := r.canary.plus(r.stable).value(); c > s {
+		c, s = pooled, pooled
+	}
+	return r.canary.logMixture() + r.stable.logMixture() - r.canary.logLikelihood(c) - r.stable.logLikelihood(s)
+}
+
+func (r rate) logLikelihood(p float64) (sum float64) {
+	if r.bad > 0 {
+		sum = float64(r.bad) * math.Log(p)
+	}
+	if r.bad < r.total {
+		sum += float64(r.total-r.bad) * math.Log1p(-p)
+	}
+	return sum
+}
+
+// logMixture averages the likelihood under the Jeffreys prior, Beta(1/2, 1/2).
+func (r rate) logMixture() float64 {
+	bad, _ := math.Lgamma(float64(r.bad) + 0.5)
+	good, _ := math.Lgamma(float64(r.total-r.bad) + 0.5)
+	all, _ := math.Lgamma(float64(r.total) + 1)
+	return bad + good - all - math.Log(math.Pi)
+}

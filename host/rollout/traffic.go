@@ -31,6 +31,8 @@ type Traffic struct {
 	canaryOpen, stableOpen     openCalls
 	canaryRecent, stableRecent outcomes
 	callers                    []*statev1.CallerCounts // of the canary
+	routes                     []*statev1.RouteCounts
+	warmupLeft                 time.Duration // 0 before and after the warm-up
 }
 
 // quiet reports whether the canary has had no recent call and has no open stream.
@@ -115,6 +117,15 @@ func (c *Controller) ReportOpen(tx store.Tx, service, reporter string, calls []*
 			own.Calls = append(own.Calls, &donav1.OpenCalls{Variant: v, Count: call.GetCount(), Streaming: call.GetStreaming(), WaitingMs: call.GetWaitingMs()})
 		}
 	}
+	if spec := r.GetSpec(); spec.GetWarmupSeconds() > 0 && slices.ContainsFunc(own.Calls, func(o *donav1.OpenCalls) bool { return o.Variant == spec.GetCanaryVariant() }) {
+		counts, err := loadCounts(tx, service, &r)
+		if err == nil && startWarmup(counts, spec, c.o.WallClock()) {
+			err = store.Save(tx, countsKey(service), counts)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	var kept statev1.OpenReports
 	entries := len(own.Calls)
 	if entries > 0 {
@@ -139,7 +150,10 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		Late:          Sample{counts.GetLateCanary(), counts.GetLateStable()},
 		earlierStable: counts.GetEarlierStable(),
 		callers:       counts.GetCallers(),
+		routes:        counts.GetRoutes(),
 	}
+	sinceWarmup := wall.UnixMilli() - counts.GetWarmupEndUnixMs()
+	t.warmupLeft = millis(uint64(max(0, -sinceWarmup)))
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
 	if _, err := tx.GetMany(windowKey(service, canary), windowKey(service, stable), openKey(service)); err != nil {
 		return t, err // prefetch, for one round trip
@@ -152,7 +166,7 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		return t, err
 	}
 	last := func(seconds int64) Sample {
-		after := max(wall.Unix()-seconds, r.GetStepStartedUnixMs()/1000)
+		after := max(wall.Unix()-seconds, r.GetStepStartedUnixMs()/1000, counts.GetWarmupEndUnixMs()/1000)
 		return Sample{sumAfter(&canaryWindow, after), sumAfter(&stableWindow, after)}
 	}
 	t.Last3, t.Last10, t.Last60 = last(3), last(10), last(windowSeconds)
@@ -168,6 +182,7 @@ func loadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 			case call.GetVariant() == stable:
 				t.stableOpen = append(t.stableOpen, call)
 			case call.GetVariant() == canary && call.GetWaitingMs() <= age:
+				call.WaitingMs = min(call.WaitingMs, uint64(max(0, sinceWarmup)))
 				t.canaryOpen = append(t.canaryOpen, call)
 				if caller, _, named := strings.Cut(report.GetReporter(), "/"); named && !call.GetStreaming() {
 					t.callers = addCaller(t.callers, &statev1.CallerCounts{Caller: caller, Unanswered: uint64(call.GetCount())})

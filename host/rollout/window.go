@@ -68,20 +68,21 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 	}
 	if running(&r) {
 		statuses = classifierOf(r.GetSpec())
-		if err := addToStep(tx, service, &r, calls, add); err != nil {
+		if err := addToStep(tx, service, &r, calls, wall, add); err != nil {
 			return err
 		}
 	}
 	return addToWindows(tx, service, calls, wall, add)
 }
 
-func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.CallOutcome, add recorder) error {
+// addToStep also backdates the warm-up's calls in the list, for the windows.
+func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.CallOutcome, wall time.Time, add recorder) error {
 	counts, err := loadCounts(tx, service, r)
 	if err != nil {
 		return err
 	}
 	changed := false
-	for _, call := range calls {
+	for i, call := range calls {
 		h, late := counts.Canary, counts.LateCanary
 		switch call.GetVariant() {
 		case r.GetSpec().GetCanaryVariant():
@@ -90,15 +91,24 @@ func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.
 		default:
 			continue
 		}
-		switch {
-		case ofStep(call, r):
-			add(h, call)
-		case ofRollout(call, r):
-			add(late, call)
-		default:
+		canary := h == counts.Canary
+		if !ofStep(call, r) {
+			if h = late; !ofRollout(call, r) {
+				continue
+			}
+		}
+		changed = canary && startWarmup(counts, r.GetSpec(), wall) || changed
+		warming := inWarmup(counts, call, wall)
+		if warming && canary {
+			calls[i] = backdated(call, counts)
 			continue
 		}
-		if h == counts.Canary {
+		before := failures(h)
+		add(h, call)
+		if n := h.Requests - before.total; n > 0 && call.GetRoute() != "" && !warming {
+			addToRoutes(counts, r.GetSpec(), call, rate{h.Errors - before.bad, n})
+		}
+		if canary {
 			counts.Callers = addCaller(counts.Callers, callerCounts(call, add))
 		}
 		changed = true
@@ -141,26 +151,37 @@ func ofRollout(call *donav1.CallOutcome, r *statev1.Rollout) bool {
 	return r.GetFirstWeightsVersion() != 0 && call.GetConfigVersion() >= r.GetFirstWeightsVersion()
 }
 
-// loadCounts reads what the reports of the record's step add up to. Counts of
-// another rollout or step read as none.
+// loadCounts reads the counts of the record's step. Of an earlier step's counts, only what
+// spans the rollout remains, and nothing remains of another rollout's.
 func loadCounts(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.StepCounts, error) {
-	var c statev1.StepCounts
-	if _, err := store.Load(tx, countsKey(service), &c); err != nil {
+	c := &statev1.StepCounts{}
+	if _, err := store.Load(tx, countsKey(service), c); err != nil {
 		return nil, err
 	}
 	if c.GetRolloutId() != r.GetId() || c.GetStepIndex() != r.GetStepIndex() || c.GetWeightsVersion() != r.GetWeightsVersion() {
-		var earlier *statev1.Histogram
-		if c.GetRolloutId() == r.GetId() {
-			earlier = sum(c.EarlierStable, c.Stable, c.LateStable)
+		earlier := c
+		c = &statev1.StepCounts{RolloutId: r.GetId(), StepIndex: r.GetStepIndex(), WeightsVersion: r.GetWeightsVersion()}
+		if earlier.GetRolloutId() == r.GetId() {
+			carryOver(c, earlier, planOf(r.GetSpec()))
 		}
-		c = statev1.StepCounts{RolloutId: r.GetId(), StepIndex: r.GetStepIndex(), WeightsVersion: r.GetWeightsVersion(), EarlierStable: earlier}
 	}
 	for _, h := range []**statev1.Histogram{&c.Canary, &c.Stable, &c.LateCanary, &c.LateStable} {
 		if *h == nil {
 			*h = &statev1.Histogram{}
 		}
 	}
-	return &c, nil
+	return c, nil
+}
+
+func carryOver(c, earlier *statev1.StepCounts, p Plan) {
+	c.EarlierStable, c.Routes = sum(earlier.EarlierStable, earlier.Stable, earlier.LateStable), earlier.Routes
+	for _, r := range c.Routes {
+		r.LogEvidence, r.Step = evidenceWorse(r), nil
+	}
+	// The test calls of a 0% step do not use up the warm-up.
+	if i := int(earlier.StepIndex); i < len(p.Steps) && p.step(i).GetBasisPoints() > 0 {
+		c.WarmupEndUnixMs = earlier.WarmupEndUnixMs
+	}
 }
 
 func addToWindows(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time, add recorder) error {
