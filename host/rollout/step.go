@@ -164,6 +164,9 @@ func Step(s State, e Evidence, now time.Time) Decision {
 // progress counts a tick of a step without a breach, and advances if it is done.
 func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.Time) {
 	n := &d.Next
+	if e.Traffic.warmupLeft > 0 {
+		served = 0 // neither the step's timer nor its deadline runs
+	}
 	d.Missing = missing(d.Checks, e)
 	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.noData })
 	if s.Phase == Progressing {
