@@ -65,13 +65,13 @@ func (g Gate) Judge(c Counts) Check {
 	switch {
 	case short > 0 && !g.CountsOnly && exceeds(c.Errors, g.limit(), g.needed()):
 		check.Verdict = Breach
-		check.Detail = fmt.Sprintf("%d errors already exceed %s %% of the %d requests needed (have %d)", c.Errors, percent(g.limit()), g.needed(), c.Requests)
+		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %% of the required %d", c.Errors, c.Requests, percent(g.limit()), g.needed())
 	case short > 0:
 		check.Verdict = Missing
-		check.Detail = fmt.Sprintf("requests: have %d, need %d: need %d more", c.Requests, g.needed(), short)
+		check.Detail = fmt.Sprintf("%d of %d required requests", c.Requests, g.needed())
 	case g.CountsOnly:
 		check.Verdict = Pass
-		check.Detail = fmt.Sprintf("requests: have %d, need %d; the error rate is evaluated by %s", c.Requests, g.needed(), sequentialProvider)
+		check.Detail = fmt.Sprintf("%d of %d requests failed", c.Errors, c.Requests)
 	case exceeds(c.Errors, g.limit(), c.Requests):
 		check.Verdict = Breach
 		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %%", c.Errors, c.Requests, percent(g.limit()))

@@ -85,6 +85,7 @@ func Evaluate(config Config, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateRe
 	reply := &pluginv1.EvaluateReply{State: s.encode(), Evidence: evidence(config, s, breach, pass)}
 	reply.Value, reply.HasValue = 100*step.rate(), step.Requests > 0
 	percent := number(config.Limit)
+	// Only a breach states counts. Status shows the host's newer ones beside this result.
 	switch enough := -math.Log(config.Beta); {
 	case breach >= -math.Log(config.Alpha):
 		reply.Verdict = donav1.Verdict_VERDICT_BREACH
@@ -92,14 +93,12 @@ func Evaluate(config Config, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateRe
 			percent, step.Errors, step.Requests, since[0].Errors, since[0].Requests)
 	case pass >= enough:
 		reply.Verdict = donav1.Verdict_VERDICT_PASS
-		reply.Detail = fmt.Sprintf("the error rate is below %s %%: %d of %d requests of this step failed", percent, step.Errors, step.Requests)
+		reply.Detail = fmt.Sprintf("the error rate is below %s %%", percent)
 	default:
 		reply.Verdict = donav1.Verdict_VERDICT_MISSING
-		reply.Detail = fmt.Sprintf("undecided: %d of %d requests of this step failed, ", step.Errors, step.Requests)
+		reply.Detail = fmt.Sprintf("undecided: the error rate is near or above %s %%", percent)
 		if m, ok := below.more(step.Requests, step.Errors, enough); ok {
-			reply.Detail += fmt.Sprintf("about %d more requests at this rate show that it is below %s %%", round(m), percent)
-		} else {
-			reply.Detail += fmt.Sprintf("not below %s %%, or too near to it; more requests are needed", percent)
+			reply.Detail = fmt.Sprintf("undecided: about %d more requests required", round(m))
 		}
 	}
 	return reply

@@ -67,15 +67,15 @@ func TestVerdicts(t *testing.T) {
 		want             donav1.Verdict
 		detail           string
 	}{
-		{"nothing yet", five, 0, 0, missing, "undecided: 0 of 0 requests of this step failed, about 130 more requests"},
-		{"half way", five, 60, 0, missing, "failed, about 65 more requests at this rate show that it is below 5 %"},
-		{"flawless", five, 130, 0, pass, "the error rate is below 5 %: 0 of 130 requests of this step failed"},
+		{"nothing yet", five, 0, 0, missing, "undecided: about 130 more requests required"},
+		{"half way", five, 60, 0, missing, "undecided: about 65 more requests required"},
+		{"flawless", five, 130, 0, pass, "the error rate is below 5 %"},
 		{"two errors later", five, 130, 2, missing, "more requests"},
-		{"in the long run", five, 3000, 100, pass, "100 of 3000"},
-		{"at the limit", five, 2000, 100, missing, "not below 5 %, or too near to it"},
-		{"a little above", five, 2000, 105, missing, "or too near"},
+		{"in the long run", five, 3000, 100, pass, "the error rate is below 5 %"},
+		{"at the limit", five, 2000, 100, missing, "undecided: the error rate is near or above 5 %"},
+		{"a little above", five, 2000, 105, missing, "near or above 5 %"},
 		{"above", five, 270, 30, breach, "the error rate is above 5 %: 30 of 270 requests of this step failed, 30 of 270 since the rollout began"},
-		{"one error is no evidence", five, 1, 1, missing, "not below 5 %"},
+		{"one error is no evidence", five, 1, 1, missing, "near or above 5 %"},
 		{"an outage", five, 4, 4, breach, "4 of 4"},
 		{"a stricter alpha", sequential.Config{Limit: 5, Alpha: 1e-6}, 4, 4, missing, ""},
 		{"a lax alpha", sequential.Config{Limit: 5, Alpha: 0.5}, 1, 1, breach, ""},
@@ -145,7 +145,7 @@ func TestSteps(t *testing.T) {
 	}
 	see(0, 100, 11, missing, "")
 	see(0, 100, 11, missing, "") // a second look counts nothing twice
-	see(1, 0, 0, missing, "0 of 0 requests of this step")
+	see(1, 0, 0, missing, "about 130 more requests")
 	see(1, 100, 11, missing, "")
 	see(2, 60, 5, missing, "")
 	see(2, 100, 11, breach, "11 of 100 requests of this step failed, 33 of 300 since the rollout began")
