@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -70,6 +71,10 @@ type PluginServer struct {
 	Username, Password, BearerToken       Secret
 	Headers                               map[string]Secret
 	CAFile, CertFile, KeyFile, ServerName string
+
+	Name   string // queries select the server by it; may be empty
+	SigV4  *PluginSigV4
+	OAuth2 *PluginOAuth2
 }
 
 func readAbsPath(configFile string, into *string) func(strict.Value) {
@@ -114,9 +119,7 @@ func (l *loader) pluginCollection(p *Plugin, prefix, name string, n *yaml.Node) 
 		l.strictly(n, key, func(v strict.Value) {
 			v.Items(maxEntries, func(_ int, v strict.Value) {
 				s := l.server(v)
-				if slices.ContainsFunc(p.Servers, func(other PluginServer) bool { return other.URL == s.URL }) {
-					v.Refuse("repeats the url of an earlier server")
-				}
+				checkServerName(v, prefix, s, p.Servers)
 				p.Servers = append(p.Servers, s)
 			})
 		})
@@ -134,16 +137,16 @@ func (l *loader) secrets(into *map[string]Secret) func(strict.Value) {
 }
 
 func (l *loader) server(v strict.Value) (s PluginServer) {
-	secret := func(into *Secret) func(strict.Value) {
-		return func(v strict.Value) { *into = ReadSecret(v, l.name) }
-	}
-	v.NotEmpty("username", "password", "bearer_token", "ca_file", "cert_file", "key_file")
+	v.NotEmpty("username", "password", "bearer_token", "ca_file", "cert_file", "key_file", "name", "sigv4", "oauth2")
 	v.Fields(strict.Fields{
 		"url":      func(v strict.Value) { v.String(&s.URL, nil) },
-		"username": secret(&s.Username), "password": secret(&s.Password), "bearer_token": secret(&s.BearerToken),
+		"username": l.secret(&s.Username), "password": l.secret(&s.Password), "bearer_token": l.secret(&s.BearerToken),
 		"headers": l.secrets(&s.Headers),
 		"ca_file": readAbsPath(l.name, &s.CAFile), "cert_file": readAbsPath(l.name, &s.CertFile), "key_file": readAbsPath(l.name, &s.KeyFile),
 		"server_name": func(v strict.Value) { v.String(&s.ServerName, nil) },
+		"name":        func(v strict.Value) { v.String(&s.Name, limits.Name) },
+		"sigv4":       func(v strict.Value) { s.SigV4 = l.sigV4(v) },
+		"oauth2":      func(v strict.Value) { s.OAuth2 = l.oauth2(v) },
 	}, "url")
 	s.URL = strings.TrimSuffix(s.URL, "/")
 	return s
