@@ -156,6 +156,10 @@ func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) e
 	if err := checkNode(ctx, req.Node); err != nil {
 		return err
 	}
+	zone := req.Node.Locality.GetZone()
+	if limits.OptionalName(zone) != nil { // xDS allows any string, but no endpoint can be in such a zone
+		zone = ""
+	}
 	if err := stream.SendMsg(&loadv3.LoadStatsResponse{SendAllClusters: true, LoadReportingInterval: durationpb.New(xds.LoadInterval)}); err != nil {
 		return err
 	}
@@ -166,7 +170,7 @@ func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) e
 		}
 		for calls := range slices.Chunk(xds.Outcomes(req.ClusterStats, s.Wall(), first), limits.StatsItems) {
 			// Ending the stream loses this report, but lets the client try another host.
-			if _, _, err := s.Reports.Take(ctx, reporter(ctx), &donav1.StatsBatch{Calls: calls}); err != nil {
+			if _, _, err := s.Reports.Take(ctx, reporter(ctx), &donav1.StatsBatch{Calls: calls, CallerZone: zone}); err != nil {
 				return err
 			}
 		}

@@ -1,12 +1,16 @@
 package strategy
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // fault is why an answer is refused. reason is a label of a metric.
@@ -30,6 +34,7 @@ const (
 	reasonHash         = "hash"
 	reasonMaxLoad      = "max_load_percent"
 	reasonRefresh      = "refresh_after"
+	reasonZonePlan     = "zone_plan"
 )
 
 // executed are the algorithms that clients of this version execute, with the fields
@@ -67,6 +72,10 @@ func check(plugin string, req *pluginv1.CompileRequest, reply *pluginv1.CompileR
 	if bad := checkGroups(req, p); bad != nil {
 		return Result{}, bad
 	}
+	zonePlans, bad := checkZonePlans(req, p)
+	if bad != nil {
+		return Result{}, bad
+	}
 	refresh, bad := checkRefresh(reply)
 	if bad != nil {
 		return Result{}, bad
@@ -81,9 +90,37 @@ func check(plugin string, req *pluginv1.CompileRequest, reply *pluginv1.CompileR
 			Hash:           hash,
 			Choices:        p.GetChoices(),
 			MaxLoadPercent: p.GetMaxLoadPercent(),
+			ZonePlans:      zonePlans,
 		},
 		RefreshAfter: refresh,
 	}, nil
+}
+
+// checkZonePlans validates each zone plan like a plan, and returns copies without unknown fields.
+func checkZonePlans(req *pluginv1.CompileRequest, p *donav1.Plan) (out []*donav1.ZonePlan, bad *fault) {
+	switch n := len(p.GetZonePlans()); {
+	case n > 0 && !strings.HasPrefix(req.GetScope(), "service/"):
+		return nil, refuse(reasonZonePlan, "zone_plans is valid only for services")
+	case n > MaxZonePlans:
+		return nil, refuse(reasonTooLarge, "there are %d zone plans: the limit is %d", n, MaxZonePlans)
+	}
+	size, seen := 0, map[[2]string]bool{}
+	for i, z := range p.GetZonePlans() {
+		key := [2]string{z.Zone, z.Variant}
+		if z.Zone == "" || seen[key] {
+			return nil, refuse(reasonZonePlan, "zone_plans[%d] must have a zone, and must not repeat a zone and variant", i)
+		}
+		seen[key] = true
+		if size += proto.Size(z); size > maxZoneBytes {
+			return nil, refuse(reasonTooLarge, "the zone plans exceed %d bytes", maxZoneBytes)
+		}
+		zoned := plan.ForZone(p, z.Zone, z.Variant)
+		if bad := cmp.Or(checkAlgorithm(zoned), checkWeights(req, zoned), checkGroups(req, zoned)); bad != nil {
+			return nil, refuse(bad.reason, "zone_plans[%d]: %s", i, bad.detail)
+		}
+		out = append(out, &donav1.ZonePlan{Zone: z.Zone, Variant: z.Variant, Weights: z.Weights, GroupWeights: z.GroupWeights, GroupTiers: z.GroupTiers})
+	}
+	return out, nil
 }
 
 func checkAlgorithm(p *donav1.Plan) *fault {

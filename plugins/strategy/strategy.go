@@ -33,6 +33,10 @@ const (
 
 	MaxHashName = 128 // bytes of an attribute's or header's name
 
+	// MaxZonePlans limits the number of a plan's zone plans.
+	MaxZonePlans = 128
+	maxZoneBytes = 256 << 10 // all of them, encoded
+
 	// MinRefresh and MaxRefresh bound how soon a plugin can ask to be called
 	// again without a change.
 	MinRefresh = time.Second
@@ -80,6 +84,7 @@ func (f *Facade) CompileWith(ctx context.Context, plugin string, config *structp
 	send := &pluginv1.CompileRequest{
 		InstanceId: in.ID, Scope: req.GetScope(), Seed: req.GetSeed(),
 		Candidates: req.GetCandidates(), Previous: req.GetPrevious(),
+		CallerZones: req.GetCallerZones(), AllowedRegions: req.GetAllowedRegions(),
 	}
 	var reply *pluginv1.CompileReply
 	_, err := f.call(ctx, len(req.GetCandidates()), id, in, "Compile", func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -97,9 +102,9 @@ func (f *Facade) CompileWith(ctx context.Context, plugin string, config *structp
 }
 
 // maxReply is how long the answer to a request may be, in bytes. A plan names at
-// most the candidates and groups of its request.
+// most the candidates and groups of its request, and may have zone plans.
 func maxReply(req *pluginv1.CompileRequest) int {
-	return min(64<<10+2*proto.Size(req), wire.MaxMessageLen)
+	return min(64<<10+maxZoneBytes+2*proto.Size(req), wire.MaxMessageLen)
 }
 
 // Validate checks a configuration for the plugin. Errors: plugins.ErrUnknown,

@@ -3,6 +3,7 @@ package strategy_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -94,11 +95,21 @@ func TestAnswers(t *testing.T) {
 			p.Hash = &donav1.HashPolicy{Source: source, Name: name}
 		})
 	}
+	type zone = donav1.ZonePlan
+	zones := func(z ...*zone) *pluginv1.CompileReply { return plan(func(p *donav1.Plan) { p.ZonePlans = z }) }
 	for _, tc := range []struct {
 		name   string
 		reply  *pluginv1.CompileReply
 		reason string // empty = accepted
 	}{
+		{"zone plans", zones(&zone{Zone: "z9", GroupWeights: map[string]uint32{"z1": 1}}, &zone{Zone: "z9", Variant: "v2"}), ""},
+		{"zone plan without a zone", zones(&zone{}), "zone_plan"},
+		{"repeated zone", zones(&zone{Zone: "z1"}, &zone{Zone: "z1"}), "zone_plan"},
+		{"too many zone plans", zones(slices.Repeat([]*zone{{Zone: "z1"}}, strategy.MaxZonePlans+1)...), "too_large"},
+		{"huge zone plan", zones(&zone{Zone: strings.Repeat("z", 256<<10)}), "too_large"},
+		{"unknown id in a variant's zone plan", zones(&zone{Zone: "z1"}, &zone{Zone: "z1", Variant: "v2", Weights: map[string]uint32{"d": 1}}), "unknown_id"},
+		{"zone plan without a share", zones(&zone{Zone: "z1", GroupWeights: map[string]uint32{"z1": 0}}), "all_zero"},
+		{"tiers in a zone plan of round robin", zones(&zone{Zone: "z1", GroupTiers: map[string]uint32{"z1": 1}}), "field_of_other_algorithm"},
 		{"plain", plan(func(*donav1.Plan) {}), ""},
 		{"own name", plan(func(p *donav1.Plan) { p.Strategy = "mine" }), ""},
 		{"some weights", weights(map[string]uint32{"a": 0, "b": 1_000_000}), ""},
@@ -158,7 +169,7 @@ func TestAnswers(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if r.Plan.GetStrategy() != "mine" || len(c.rejected) != 0 {
+				if r.Plan.GetStrategy() != "mine" || len(c.rejected) != 0 || len(r.Plan.ZonePlans) != len(tc.reply.Plan.ZonePlans) {
 					t.Errorf("plan %v, rejected %v", r.Plan, c.rejected)
 				}
 				return

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
 // guardFailures is how many of a variant's last 32 calls must fail before it is suspect.
@@ -47,7 +46,7 @@ func (s *Service) useStale() {
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {
 		canary := config.Weights[at].Variant
-		if program, err := decide.Compile(demote(config, canary), &s.loads); err == nil {
+		if program, err := s.compile(demote(config, canary)); err == nil {
 			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: true}}
 		}
 	}

@@ -156,7 +156,7 @@ func (c *Client) stay(h *host, cancel context.CancelCauseFunc) (stop func() bool
 // hosts know of a reporter they share, so a batch counts once wherever it arrives.
 func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
 	if try == 0 {
-		c.reported = hosts.None
+		c.reported, batch.CallerZone = hosts.None, c.opts.callerZone
 	}
 	h := c.next(c.reported)
 	c.reported = h.place

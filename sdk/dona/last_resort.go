@@ -4,7 +4,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
@@ -27,7 +26,7 @@ func (s *Service) dropLastResort() {
 	if err != nil {
 		return
 	}
-	program, err := decide.Compile(next.Config(), &s.loads)
+	program, err := s.compile(next.Config())
 	if err != nil {
 		return
 	}

@@ -30,6 +30,7 @@ type options struct {
 	noCache       bool
 	callerService string
 	callerRegion  string
+	callerZone    string
 	interval      time.Duration
 	log           *slog.Logger
 	observer      Observer // nil = nobody
@@ -72,6 +73,10 @@ func WithCaller(service, region string) Option {
 	return func(o *options) { o.callerService, o.callerRegion = service, region }
 }
 
+// WithZone sets this process's own zone, for strategies that plan by the caller's zone, such
+// as same-zone. The default is $DONA_ZONE. Empty means no zone.
+func WithZone(zone string) Option { return func(o *options) { o.callerZone = zone } }
+
 // WithReportInterval sets how often outcomes are sent. The default is 1 s, the minimum 10 ms.
 func WithReportInterval(d time.Duration) Option { return func(o *options) { o.interval = d } }
 
@@ -86,6 +91,7 @@ func WithStreamGrace(d time.Duration) Option { return func(o *options) { o.strea
 
 func newOptions(opts []Option) (*options, error) {
 	o := &options{credentials: insecure.NewCredentials(), interval: time.Second, log: slog.New(slog.DiscardHandler), random: rand.Float64}
+	o.callerZone = os.Getenv("DONA_ZONE")
 	for _, opt := range opts {
 		opt(o)
 	}
@@ -104,6 +110,11 @@ func newOptions(opts []Option) (*options, error) {
 	if o.callerRegion != "" {
 		if err := name.Name(o.callerRegion); err != nil {
 			return nil, fmt.Errorf("caller region %w", err)
+		}
+	}
+	if o.callerZone != "" {
+		if err := name.Name(o.callerZone); err != nil {
+			return nil, fmt.Errorf("caller zone (WithZone or DONA_ZONE) %w", err)
 		}
 	}
 	if o.noCache {

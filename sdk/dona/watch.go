@@ -211,7 +211,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 			return true, nil
 		}
 	}
-	program, err := decide.Compile(next.Config(), &s.loads)
+	program, err := s.compile(next.Config())
 	if err != nil {
 		err = fmt.Errorf("version %d: %w", version, err)
 		s.reject(version, h, err)
@@ -222,6 +222,11 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	s.use(program, h)
 	s.saveSoon()
 	return true, nil
+}
+
+// compile prepares a snapshot for this caller. Only the watch calls it.
+func (s *Service) compile(config *donav1.ConfigSnapshot) (*decide.Program, error) {
+	return decide.CompileForZone(config, &s.loads, s.client.opts.callerZone)
 }
 
 // saveSoon queues the held snapshot for the disk cache.
@@ -340,7 +345,7 @@ func (s *Service) load() error {
 	if err != nil {
 		return err
 	}
-	program, err := decide.Compile(kept.Snapshot.Config(), &s.loads)
+	program, err := s.compile(kept.Snapshot.Config())
 	if err != nil {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
 	}

@@ -94,6 +94,7 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	seed.Write([]byte(scope))
 	plan, refresh, failure := p.Compiler.Compile(ctx, in.Strategy, in.Config, &pluginv1.CompileRequest{
 		Scope: p.Kind + "/" + scope, Seed: seed.Sum64(), Candidates: in.Candidates, Previous: stored.plan.Plan,
+		CallerZones: in.CallerZones, AllowedRegions: in.AllowedRegions,
 	})
 	if err := ctx.Err(); err != nil {
 		return 0, err

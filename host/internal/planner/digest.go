@@ -37,8 +37,9 @@ func (p *planner) pluginDigest(strategy string) digest {
 	return unknown
 }
 
-// digest covers everything that a plugin receives except load and age, which change
-// constantly. A strategy that uses those requests a refresh.
+// digest covers the strategy and its candidates, except for their load, age and variant.
+// A strategy that uses anything else requests a refresh. Hosts of all versions that share
+// a store must compute the same digest.
 func (in Input) digest() (digest, error) {
 	config, err := proto.MarshalOptions{Deterministic: true}.Marshal(in.Config)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -48,6 +49,10 @@ type Input struct {
 	Strategy   string
 	Config     *structpb.Struct
 	Candidates []*pluginv1.Candidate // none: the scope needs no plan
+
+	// Like load, these reach the plugin with the next compilation and do not cause one.
+	CallerZones    map[string]uint64
+	AllowedRegions []string
 }
 
 // A Source is one plane's side of planning. All methods but Poll may be called
@@ -109,7 +114,7 @@ type history struct {
 	strategy   string
 	candidates int
 	weighted   bool              // the plan has weights, or is not known
-	generic    bool              // the plan has neither weights nor tiers
+	generic    bool              // the plan has no weights, tiers or zone plans
 	failed     bool              // the plugin returned no plan
 	verified   digests           // with which the plan was last compiled here or found current
 	yielded    time.Time         // when a compilation was left to a host with another plugin version
@@ -117,8 +122,9 @@ type history struct {
 }
 
 func (h *history) notePlan(plan *donav1.Plan) {
-	h.weighted = plan == nil || len(plan.Weights) > 0 || len(plan.GroupWeights) > 0
-	h.generic = !h.weighted && len(plan.GroupTiers) == 0
+	h.weighted = plan == nil || len(plan.Weights) > 0 || len(plan.GroupWeights) > 0 ||
+		slices.ContainsFunc(plan.ZonePlans, func(z *donav1.ZonePlan) bool { return len(z.Weights) > 0 })
+	h.generic = !h.weighted && len(plan.GroupTiers)+len(plan.ZonePlans) == 0
 }
 
 // spacing is the minimum time between two compilations.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // Load reports identify only a cluster and a locality, so localities are labels, not
@@ -85,17 +86,17 @@ func firstSupported(policies ...*anypb.Any) *clusterv3.LoadBalancingPolicy {
 // load report shows it.
 // A variant without eligible endpoints has only the fallback, which makes it safe for a
 // client to apply new routes and new endpoints in either order.
-func (c *config) assignment(name, variant string, ring bool) *endpointv3.ClusterLoadAssignment {
-	b := localityBuilder{config: c, ring: ring, listed: map[netip.AddrPort]bool{}}
+func (c *config) assignment(name, variant, zone string, ring bool) *endpointv3.ClusterLoadAssignment {
+	b := localityBuilder{config: c, zone: zone, ring: ring, listed: map[netip.AddrPort]bool{}}
 	label := directLocality
 	if own := c.eligible[variant]; own != nil {
-		b.addTiers(own, label)
+		b.addPreferred(own, label)
 		label = failoverLocality
 	}
-	b.addTiers(c.fallback(variant), label)
+	b.addPreferred(c.fallback(variant), label)
 	if variant != noVariant {
 		for _, endpoints := range c.resorts {
-			b.addTiers(endpoints, label)
+			b.addTiers(c.plan, endpoints, label)
 		}
 	}
 	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: b.localities}
@@ -104,13 +105,33 @@ func (c *config) assignment(name, variant string, ring bool) *endpointv3.Cluster
 // localityBuilder avoids duplicate addresses and gaps in priorities, which clients reject.
 type localityBuilder struct {
 	*config
+	zone       string // the client's
 	ring       bool
 	listed     map[netip.AddrPort]bool
 	priority   uint32
 	localities []*endpointv3.LocalityLbEndpoints
 }
 
-func (b *localityBuilder) addTiers(endpoints []endpoint, label string) {
+// addPreferred lists the endpoints that the plan of the client's zone selects, and then the
+// others at lower priorities.
+func (b *localityBuilder) addPreferred(endpoints []endpoint, label string) {
+	var variant string
+	if len(endpoints) > 0 && !slices.ContainsFunc(endpoints, func(e endpoint) bool { return e.variant != endpoints[0].variant }) {
+		variant = endpoints[0].variant
+	}
+	if zoned := plan.ForZone(b.plan, b.zone, variant); zoned != nil {
+		var preferred []endpoint
+		for _, e := range endpoints {
+			if e.weight = plannedWeight(zoned, e.source); e.weight > 0 {
+				preferred = append(preferred, e)
+			}
+		}
+		b.addTiers(zoned, preferred, label)
+	}
+	b.addTiers(b.plan, endpoints, label)
+}
+
+func (b *localityBuilder) addTiers(by *donav1.Plan, endpoints []endpoint, label string) {
 	zoneTotals := map[string]float64{}
 	for _, e := range endpoints {
 		zoneTotals[e.zone] += e.weight
@@ -121,24 +142,24 @@ func (b *localityBuilder) addTiers(endpoints []endpoint, label string) {
 			continue
 		}
 		b.listed[e.address] = true
-		if zones := b.plan.GetGroupWeights(); len(zones) > 0 {
+		if zones := by.GetGroupWeights(); len(zones) > 0 {
 			e.weight *= float64(zones[e.zone]) / zoneTotals[e.zone]
 		}
 		var tier uint32
-		if b.plan.GetAlgorithm() == donav1.Algorithm_ALGORITHM_TIERED {
-			tier = b.plan.GetGroupTiers()[e.zone]
+		if by.GetAlgorithm() == donav1.Algorithm_ALGORITHM_TIERED {
+			tier = by.GetGroupTiers()[e.zone]
 		}
 		tiers[tier] = append(tiers[tier], e)
 	}
 	for _, tier := range slices.Sorted(maps.Keys(tiers)) {
-		b.addPriority(tiers[tier], label, tier)
+		b.addPriority(by, tiers[tier], label, tier)
 		b.priority++
 	}
 }
 
 // addPriority groups endpoints of similar weight into weighted localities, because
 // clients ignore endpoint weights except in a ring hash.
-func (b *localityBuilder) addPriority(endpoints []endpoint, label string, tier uint32) {
+func (b *localityBuilder) addPriority(by *donav1.Plan, endpoints []endpoint, label string, tier uint32) {
 	var heaviest float64
 	for _, e := range endpoints {
 		heaviest = max(heaviest, e.weight)
@@ -150,7 +171,7 @@ func (b *localityBuilder) addPriority(endpoints []endpoint, label string, tier u
 	groups := map[group]*endpointv3.LocalityLbEndpoints{}
 	for _, e := range endpoints {
 		key := group{variant: e.variant, class: int(math.Round(2 * math.Log2(heaviest/e.weight)))}
-		if len(b.plan.GetGroupWeights()) > 0 {
+		if len(by.GetGroupWeights()) > 0 {
 			key.zone = e.zone
 		}
 		locality := groups[key]

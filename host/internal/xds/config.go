@@ -41,6 +41,7 @@ type endpoint struct {
 	address       netip.AddrPort
 	variant, zone string
 	weight        float64
+	source        *donav1.Endpoint
 }
 
 // route matches a request that satisfies all of its header conditions.
@@ -115,12 +116,8 @@ func (c *config) convert(s *donav1.ConfigSnapshot, all []*donav1.Endpoint) (usab
 			continue
 		}
 		resident = true
-		weight, overridden := c.plan.GetWeights()[e.Id]
-		if !overridden {
-			weight = e.LbWeight
-		}
-		zones := c.plan.GetGroupWeights()
-		if weight == 0 || len(zones) > 0 && zones[e.Zone] == 0 || slices.Contains(s.QuarantinedVariants, e.Variant) {
+		weight := plannedWeight(c.plan, e)
+		if weight == 0 || slices.Contains(s.QuarantinedVariants, e.Variant) {
 			continue
 		}
 		// Most clients reject the whole resource if it contains a DNS name.
@@ -130,9 +127,20 @@ func (c *config) convert(s *donav1.ConfigSnapshot, all []*donav1.Endpoint) (usab
 			continue
 		}
 		address = netip.AddrPortFrom(address.Addr().Unmap(), address.Port())
-		usable = append(usable, endpoint{address, e.Variant, e.Zone, float64(weight)})
+		usable = append(usable, endpoint{address, e.Variant, e.Zone, weight, e})
 	}
 	return usable, named, resident
+}
+
+// plannedWeight returns an endpoint's weight within its zone, or 0 if the plan gives it no share.
+func plannedWeight(p *donav1.Plan, e *donav1.Endpoint) float64 {
+	if zones := p.GetGroupWeights(); len(zones) > 0 && zones[e.Zone] == 0 {
+		return 0
+	}
+	if weight, overridden := p.GetWeights()[e.Id]; overridden {
+		return float64(weight)
+	}
+	return float64(e.LbWeight)
 }
 
 // addWeights returns the split for requests that no flag matches.

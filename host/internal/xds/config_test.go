@@ -56,7 +56,7 @@ func reachable(c *config, metadata map[string]string) map[string]bool {
 		clusters = append(clusters, weighted.Name)
 	}
 	for _, name := range clusters {
-		for _, l := range c.assignment(name, strings.TrimPrefix(name, "web/"), false).Endpoints {
+		for _, l := range c.assignment(name, strings.TrimPrefix(name, "web/"), "", false).Endpoints {
 			for _, e := range l.LbEndpoints {
 				if l.Priority == 0 {
 					ips[ipOf(e)] = true
@@ -133,7 +133,7 @@ func TestRoutesAgreeWithTheSDK(t *testing.T) {
 // checkEligible covers every priority, and clusters that only stale routes use.
 func checkEligible(t *testing.T, s *donav1.ConfigSnapshot, c *config) {
 	for _, variant := range []string{"a", "b", "c", "gone", allVariants} {
-		for _, l := range c.assignment("", variant, false).Endpoints {
+		for _, l := range c.assignment("", variant, "", false).Endpoints {
 			for _, listed := range l.LbEndpoints {
 				e := s.Endpoints[slices.IndexFunc(s.Endpoints, func(e *donav1.Endpoint) bool { return e.Id == ipOf(listed) })]
 				if e.LbWeight == 0 || s.Residency != nil && e.Region != "eu" || slices.Contains(s.QuarantinedVariants, e.Variant) || l.Locality.SubZone != e.Variant {
@@ -188,7 +188,7 @@ func TestLocalities(t *testing.T) {
 	} {
 		c := translate(parse(t, &donav1.ConfigSnapshot{}, twoVariants+more+"plan {"+plan+"}"))
 		var got []string
-		for _, l := range c.assignment("web/a", "a", false).Endpoints {
+		for _, l := range c.assignment("web/a", "a", "", false).Endpoints {
 			got = append(got, fmt.Sprintf("%d:%s*%d=%d", l.Priority, l.Locality.SubZone, len(l.LbEndpoints), l.LoadBalancingWeight.Value))
 		}
 		if strings.Join(got, " ") != want || len(c.warnings) != 1 || !strings.Contains(c.warnings[0], "including named") {

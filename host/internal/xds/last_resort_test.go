@@ -28,7 +28,7 @@ func TestLastResortPriorities(t *testing.T) {
 		var got []string
 		for _, s := range config.routes[len(config.routes)-1].split {
 			got = append(got, s.variant+":")
-			for i, l := range config.assignment(s.variant, s.variant, false).Endpoints {
+			for i, l := range config.assignment(s.variant, s.variant, "", false).Endpoints {
 				if l.Priority != uint32(i) || len(l.LbEndpoints) != 1 {
 					t.Errorf("%s: locality %d is %v", name, i, l)
 				}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const (
@@ -71,6 +73,9 @@ func (st *stream) pushKind(k kind) error {
 // current unless that is an intermediate version.
 func (st *stream) render(k kind, w *watch) resource {
 	t, key := w.target, resourceKey{kind: k, name: w.name, legacy: st.legacy}
+	if k == eds && slices.ContainsFunc(t.config.plan.GetZonePlans(), func(z *donav1.ZonePlan) bool { return z.Zone == st.zone }) {
+		key.zone = st.zone
+	}
 	if k == rds {
 		if routes, needed := st.warmUp(w, key); needed {
 			return routes

@@ -54,6 +54,7 @@ type resourceKey struct {
 	kind   kind
 	name   string
 	warm   string // rds: variants to load in advance, separated by spaces
+	zone   string // eds: the client's zone, if the plan has a zone plan for it
 	legacy bool   // see isLegacy
 }
 
@@ -76,7 +77,7 @@ func (c *config) resource(key resourceKey) resource {
 		m = c.cluster(key.name, ring)
 	default:
 		_, variant, _ := strings.Cut(key.name, "/")
-		m = c.assignment(key.name, variant, ring)
+		m = c.assignment(key.name, variant, key.zone, ring)
 	}
 	data := encode(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{pack(m)}})
 	r := resource{data, sha256.Sum256(data)}

@@ -49,6 +49,7 @@ type stream struct {
 	ctx    context.Context
 	fail   context.CancelCauseFunc
 	legacy bool
+	zone   string
 
 	mu      sync.Mutex
 	targets []*target
@@ -71,7 +72,7 @@ type watch struct {
 // Serve runs a stream whose first request has been read. The handler must return as soon
 // as Serve does, which releases a blocked send or receive.
 func (s *Server) Serve(ctx context.Context, c Client, first *discoveryv3.DiscoveryRequest) error {
-	st := &stream{Client: c, server: s, legacy: isLegacy(first.GetNode().GetUserAgentVersion())}
+	st := &stream{Client: c, server: s, legacy: isLegacy(first.GetNode().GetUserAgentVersion()), zone: first.GetNode().GetLocality().GetZone()}
 	st.ctx, st.fail = context.WithCancelCause(ctx)
 	st.blocked = time.AfterFunc(sendTimeout, func() {
 		st.fail(refusal.New(refusal.Exhausted, "the client has not read from this stream for %s", sendTimeout))

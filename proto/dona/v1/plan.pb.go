@@ -140,7 +140,7 @@ func (x HashPolicy_Source) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HashPolicy_Source.Descriptor instead.
 func (HashPolicy_Source) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_plan_proto_rawDescGZIP(), []int{1, 0}
+	return file_dona_v1_plan_proto_rawDescGZIP(), []int{2, 0}
 }
 
 // A load-balancing plan compiled by a strategy plugin. Clients and gateways execute it
@@ -161,8 +161,12 @@ type Plan struct {
 	Hash           *HashPolicy       `protobuf:"bytes,7,opt,name=hash,proto3" json:"hash,omitempty"`                                              // CONSISTENT_HASH
 	Choices        uint32            `protobuf:"varint,8,opt,name=choices,proto3" json:"choices,omitempty"`                                       // LEAST_CONNECTIONS, PEAK_EWMA: candidates compared; 0 = 2
 	MaxLoadPercent uint32            `protobuf:"varint,9,opt,name=max_load_percent,json=maxLoadPercent,proto3" json:"max_load_percent,omitempty"` // CONSISTENT_HASH: bounded load; 0 = 125
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Services only. Outside checksum format 1, and safe to ignore. A caller follows the fields
+	// above if it has no zone plan, or if that gives no eligible endpoint a share. They also
+	// apply when it fails over to other zones.
+	ZonePlans     []*ZonePlan `protobuf:"bytes,10,rep,name=zone_plans,json=zonePlans,proto3" json:"zone_plans,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Plan) Reset() {
@@ -258,6 +262,90 @@ func (x *Plan) GetMaxLoadPercent() uint32 {
 	return 0
 }
 
+func (x *Plan) GetZonePlans() []*ZonePlan {
+	if x != nil {
+		return x.ZonePlans
+	}
+	return nil
+}
+
+// Replaces a plan's weights, shares and tiers for the callers in one zone.
+type ZonePlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Zone          string                 `protobuf:"bytes,1,opt,name=zone,proto3" json:"zone,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"` // applies only to this variant's endpoints; empty = the zone's default
+	Weights       map[string]uint32      `protobuf:"bytes,3,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	GroupWeights  map[string]uint32      `protobuf:"bytes,4,rep,name=group_weights,json=groupWeights,proto3" json:"group_weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	GroupTiers    map[string]uint32      `protobuf:"bytes,5,rep,name=group_tiers,json=groupTiers,proto3" json:"group_tiers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ZonePlan) Reset() {
+	*x = ZonePlan{}
+	mi := &file_dona_v1_plan_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ZonePlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ZonePlan) ProtoMessage() {}
+
+func (x *ZonePlan) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_plan_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ZonePlan.ProtoReflect.Descriptor instead.
+func (*ZonePlan) Descriptor() ([]byte, []int) {
+	return file_dona_v1_plan_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ZonePlan) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *ZonePlan) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *ZonePlan) GetWeights() map[string]uint32 {
+	if x != nil {
+		return x.Weights
+	}
+	return nil
+}
+
+func (x *ZonePlan) GetGroupWeights() map[string]uint32 {
+	if x != nil {
+		return x.GroupWeights
+	}
+	return nil
+}
+
+func (x *ZonePlan) GetGroupTiers() map[string]uint32 {
+	if x != nil {
+		return x.GroupTiers
+	}
+	return nil
+}
+
 type HashPolicy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        HashPolicy_Source      `protobuf:"varint,1,opt,name=source,proto3,enum=dona.v1.HashPolicy_Source" json:"source,omitempty"`
@@ -268,7 +356,7 @@ type HashPolicy struct {
 
 func (x *HashPolicy) Reset() {
 	*x = HashPolicy{}
-	mi := &file_dona_v1_plan_proto_msgTypes[1]
+	mi := &file_dona_v1_plan_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -280,7 +368,7 @@ func (x *HashPolicy) String() string {
 func (*HashPolicy) ProtoMessage() {}
 
 func (x *HashPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_plan_proto_msgTypes[1]
+	mi := &file_dona_v1_plan_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -293,7 +381,7 @@ func (x *HashPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashPolicy.ProtoReflect.Descriptor instead.
 func (*HashPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_plan_proto_rawDescGZIP(), []int{1}
+	return file_dona_v1_plan_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *HashPolicy) GetSource() HashPolicy_Source {
@@ -314,7 +402,7 @@ var File_dona_v1_plan_proto protoreflect.FileDescriptor
 
 const file_dona_v1_plan_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/plan.proto\x12\adona.v1\"\xd9\x04\n" +
+	"\x12dona/v1/plan.proto\x12\adona.v1\"\x8b\x05\n" +
 	"\x04Plan\x12\x1a\n" +
 	"\bstrategy\x18\x01 \x01(\tR\bstrategy\x12\x1e\n" +
 	"\n" +
@@ -327,7 +415,26 @@ const file_dona_v1_plan_proto_rawDesc = "" +
 	"groupTiers\x12'\n" +
 	"\x04hash\x18\a \x01(\v2\x13.dona.v1.HashPolicyR\x04hash\x12\x18\n" +
 	"\achoices\x18\b \x01(\rR\achoices\x12(\n" +
-	"\x10max_load_percent\x18\t \x01(\rR\x0emaxLoadPercent\x1a:\n" +
+	"\x10max_load_percent\x18\t \x01(\rR\x0emaxLoadPercent\x120\n" +
+	"\n" +
+	"zone_plans\x18\n" +
+	" \x03(\v2\x11.dona.v1.ZonePlanR\tzonePlans\x1a:\n" +
+	"\fWeightsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
+	"\x11GroupWeightsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a=\n" +
+	"\x0fGroupTiersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xbc\x03\n" +
+	"\bZonePlan\x12\x12\n" +
+	"\x04zone\x18\x01 \x01(\tR\x04zone\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\x128\n" +
+	"\aweights\x18\x03 \x03(\v2\x1e.dona.v1.ZonePlan.WeightsEntryR\aweights\x12H\n" +
+	"\rgroup_weights\x18\x04 \x03(\v2#.dona.v1.ZonePlan.GroupWeightsEntryR\fgroupWeights\x12B\n" +
+	"\vgroup_tiers\x18\x05 \x03(\v2!.dona.v1.ZonePlan.GroupTiersEntryR\n" +
+	"groupTiers\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
@@ -372,28 +479,36 @@ func file_dona_v1_plan_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_plan_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dona_v1_plan_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_dona_v1_plan_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_dona_v1_plan_proto_goTypes = []any{
 	(Algorithm)(0),         // 0: dona.v1.Algorithm
 	(HashPolicy_Source)(0), // 1: dona.v1.HashPolicy.Source
 	(*Plan)(nil),           // 2: dona.v1.Plan
-	(*HashPolicy)(nil),     // 3: dona.v1.HashPolicy
-	nil,                    // 4: dona.v1.Plan.WeightsEntry
-	nil,                    // 5: dona.v1.Plan.GroupWeightsEntry
-	nil,                    // 6: dona.v1.Plan.GroupTiersEntry
+	(*ZonePlan)(nil),       // 3: dona.v1.ZonePlan
+	(*HashPolicy)(nil),     // 4: dona.v1.HashPolicy
+	nil,                    // 5: dona.v1.Plan.WeightsEntry
+	nil,                    // 6: dona.v1.Plan.GroupWeightsEntry
+	nil,                    // 7: dona.v1.Plan.GroupTiersEntry
+	nil,                    // 8: dona.v1.ZonePlan.WeightsEntry
+	nil,                    // 9: dona.v1.ZonePlan.GroupWeightsEntry
+	nil,                    // 10: dona.v1.ZonePlan.GroupTiersEntry
 }
 var file_dona_v1_plan_proto_depIdxs = []int32{
-	0, // 0: dona.v1.Plan.algorithm:type_name -> dona.v1.Algorithm
-	4, // 1: dona.v1.Plan.weights:type_name -> dona.v1.Plan.WeightsEntry
-	5, // 2: dona.v1.Plan.group_weights:type_name -> dona.v1.Plan.GroupWeightsEntry
-	6, // 3: dona.v1.Plan.group_tiers:type_name -> dona.v1.Plan.GroupTiersEntry
-	3, // 4: dona.v1.Plan.hash:type_name -> dona.v1.HashPolicy
-	1, // 5: dona.v1.HashPolicy.source:type_name -> dona.v1.HashPolicy.Source
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	0,  // 0: dona.v1.Plan.algorithm:type_name -> dona.v1.Algorithm
+	5,  // 1: dona.v1.Plan.weights:type_name -> dona.v1.Plan.WeightsEntry
+	6,  // 2: dona.v1.Plan.group_weights:type_name -> dona.v1.Plan.GroupWeightsEntry
+	7,  // 3: dona.v1.Plan.group_tiers:type_name -> dona.v1.Plan.GroupTiersEntry
+	4,  // 4: dona.v1.Plan.hash:type_name -> dona.v1.HashPolicy
+	3,  // 5: dona.v1.Plan.zone_plans:type_name -> dona.v1.ZonePlan
+	8,  // 6: dona.v1.ZonePlan.weights:type_name -> dona.v1.ZonePlan.WeightsEntry
+	9,  // 7: dona.v1.ZonePlan.group_weights:type_name -> dona.v1.ZonePlan.GroupWeightsEntry
+	10, // 8: dona.v1.ZonePlan.group_tiers:type_name -> dona.v1.ZonePlan.GroupTiersEntry
+	1,  // 9: dona.v1.HashPolicy.source:type_name -> dona.v1.HashPolicy.Source
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_plan_proto_init() }
@@ -407,7 +522,7 @@ func file_dona_v1_plan_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_plan_proto_rawDesc), len(file_dona_v1_plan_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   5,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -24,14 +24,18 @@ const (
 )
 
 type CompileRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
-	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`                             // "service/<name>" or "routing/<name>"
-	Seed          uint64                 `protobuf:"varint,3,opt,name=seed,proto3" json:"seed,omitempty"`                              // for random choices; constant for a scope, on every host
-	Candidates    []*Candidate           `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`                   // in no particular order
-	Previous      *v1.Plan               `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`                       // the scope's current plan, if any
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	InstanceId string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // selects the configuration passed to Configure
+	Scope      string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`                             // "service/<name>" or "routing/<name>"
+	Seed       uint64                 `protobuf:"varint,3,opt,name=seed,proto3" json:"seed,omitempty"`                              // for random choices; constant for a scope, on every host
+	Candidates []*Candidate           `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`                   // in no particular order
+	Previous   *v1.Plan               `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`                       // the scope's current plan, if any
+	// Services only: calls in the rolling window, by their caller's zone. A zone without
+	// reports is absent, as are callers without a zone.
+	CallerZones    map[string]uint64 `protobuf:"bytes,6,rep,name=caller_zones,json=callerZones,proto3" json:"caller_zones,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	AllowedRegions []string          `protobuf:"bytes,7,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // services only: the residency policy; empty = all
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CompileRequest) Reset() {
@@ -99,6 +103,20 @@ func (x *CompileRequest) GetPrevious() *v1.Plan {
 	return nil
 }
 
+func (x *CompileRequest) GetCallerZones() map[string]uint64 {
+	if x != nil {
+		return x.CallerZones
+	}
+	return nil
+}
+
+func (x *CompileRequest) GetAllowedRegions() []string {
+	if x != nil {
+		return x.AllowedRegions
+	}
+	return nil
+}
+
 // An endpoint of a service, or a proxy of a routing.
 type Candidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -108,13 +126,14 @@ type Candidate struct {
 	Weight        uint32                 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`                         // lb_weight, or a proxy's capacity; at least 1. Draining endpoints are omitted
 	Priority      uint32                 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`                     // proxies only: the upstream's priority; lower is preferred
 	Capacity      uint32                 `protobuf:"varint,6,opt,name=capacity,proto3" json:"capacity,omitempty"`                     // maximum concurrent requests; 0 = unknown
-	Active        uint32                 `protobuf:"varint,7,opt,name=active,proto3" json:"active,omitempty"`                         // requests in flight
-	Utilization   float64                `protobuf:"fixed64,8,opt,name=utilization,proto3" json:"utilization,omitempty"`              // endpoints only: 0..1, smoothed; 0 = unknown
-	ErrorRate     float64                `protobuf:"fixed64,9,opt,name=error_rate,json=errorRate,proto3" json:"error_rate,omitempty"` // endpoints only: 0..1, over the rolling window
-	Requests      uint32                 `protobuf:"varint,10,opt,name=requests,proto3" json:"requests,omitempty"`                    // endpoints only: calls in that window
-	Latency       *durationpb.Duration   `protobuf:"bytes,11,opt,name=latency,proto3" json:"latency,omitempty"`                       // endpoints only: smoothed; absent = unknown
+	Active        uint32                 `protobuf:"varint,7,opt,name=active,proto3" json:"active,omitempty"`                         // requests in flight; for an endpoint that reports none, its callers' average
+	Utilization   float64                `protobuf:"fixed64,8,opt,name=utilization,proto3" json:"utilization,omitempty"`              // 0..1, as reported or else active over capacity; 0 = unknown
+	ErrorRate     float64                `protobuf:"fixed64,9,opt,name=error_rate,json=errorRate,proto3" json:"error_rate,omitempty"` // 0..1, over the rolling window
+	Requests      uint32                 `protobuf:"varint,10,opt,name=requests,proto3" json:"requests,omitempty"`                    // calls in that window; 0 = none was reported
+	Latency       *durationpb.Duration   `protobuf:"bytes,11,opt,name=latency,proto3" json:"latency,omitempty"`                       // mean over that window; absent = unknown
 	Age           *durationpb.Duration   `protobuf:"bytes,12,opt,name=age,proto3" json:"age,omitempty"`                               // endpoints only: time since registration
 	Labels        map[string]string      `protobuf:"bytes,13,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Variant       string                 `protobuf:"bytes,14,opt,name=variant,proto3" json:"variant,omitempty"` // endpoints only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +259,13 @@ func (x *Candidate) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *Candidate) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
 type CompileReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Plan          *v1.Plan               `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
@@ -296,7 +322,7 @@ var File_plugin_v1_strategy_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_strategy_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/strategy.proto\x12\tplugin.v1\x1a\x12dona/v1/plan.proto\x1a\x1egoogle/protobuf/duration.proto\"\xbc\x01\n" +
+	"\x18plugin/v1/strategy.proto\x12\tplugin.v1\x1a\x12dona/v1/plan.proto\x1a\x1egoogle/protobuf/duration.proto\"\xf4\x02\n" +
 	"\x0eCompileRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x14\n" +
@@ -305,7 +331,12 @@ const file_plugin_v1_strategy_proto_rawDesc = "" +
 	"\n" +
 	"candidates\x18\x04 \x03(\v2\x14.plugin.v1.CandidateR\n" +
 	"candidates\x12)\n" +
-	"\bprevious\x18\x05 \x01(\v2\r.dona.v1.PlanR\bprevious\"\xe5\x03\n" +
+	"\bprevious\x18\x05 \x01(\v2\r.dona.v1.PlanR\bprevious\x12M\n" +
+	"\fcaller_zones\x18\x06 \x03(\v2*.plugin.v1.CompileRequest.CallerZonesEntryR\vcallerZones\x12'\n" +
+	"\x0fallowed_regions\x18\a \x03(\tR\x0eallowedRegions\x1a>\n" +
+	"\x10CallerZonesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xff\x03\n" +
 	"\tCandidate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
@@ -321,7 +352,8 @@ const file_plugin_v1_strategy_proto_rawDesc = "" +
 	" \x01(\rR\brequests\x123\n" +
 	"\alatency\x18\v \x01(\v2\x19.google.protobuf.DurationR\alatency\x12+\n" +
 	"\x03age\x18\f \x01(\v2\x19.google.protobuf.DurationR\x03age\x128\n" +
-	"\x06labels\x18\r \x03(\v2 .plugin.v1.Candidate.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\r \x03(\v2 .plugin.v1.Candidate.LabelsEntryR\x06labels\x12\x18\n" +
+	"\avariant\x18\x0e \x01(\tR\avariant\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
@@ -345,30 +377,32 @@ func file_plugin_v1_strategy_proto_rawDescGZIP() []byte {
 	return file_plugin_v1_strategy_proto_rawDescData
 }
 
-var file_plugin_v1_strategy_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_plugin_v1_strategy_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_plugin_v1_strategy_proto_goTypes = []any{
 	(*CompileRequest)(nil),      // 0: plugin.v1.CompileRequest
 	(*Candidate)(nil),           // 1: plugin.v1.Candidate
 	(*CompileReply)(nil),        // 2: plugin.v1.CompileReply
-	nil,                         // 3: plugin.v1.Candidate.LabelsEntry
-	(*v1.Plan)(nil),             // 4: dona.v1.Plan
-	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
+	nil,                         // 3: plugin.v1.CompileRequest.CallerZonesEntry
+	nil,                         // 4: plugin.v1.Candidate.LabelsEntry
+	(*v1.Plan)(nil),             // 5: dona.v1.Plan
+	(*durationpb.Duration)(nil), // 6: google.protobuf.Duration
 }
 var file_plugin_v1_strategy_proto_depIdxs = []int32{
 	1, // 0: plugin.v1.CompileRequest.candidates:type_name -> plugin.v1.Candidate
-	4, // 1: plugin.v1.CompileRequest.previous:type_name -> dona.v1.Plan
-	5, // 2: plugin.v1.Candidate.latency:type_name -> google.protobuf.Duration
-	5, // 3: plugin.v1.Candidate.age:type_name -> google.protobuf.Duration
-	3, // 4: plugin.v1.Candidate.labels:type_name -> plugin.v1.Candidate.LabelsEntry
-	4, // 5: plugin.v1.CompileReply.plan:type_name -> dona.v1.Plan
-	5, // 6: plugin.v1.CompileReply.refresh_after:type_name -> google.protobuf.Duration
-	0, // 7: plugin.v1.Strategy.Compile:input_type -> plugin.v1.CompileRequest
-	2, // 8: plugin.v1.Strategy.Compile:output_type -> plugin.v1.CompileReply
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	5, // 1: plugin.v1.CompileRequest.previous:type_name -> dona.v1.Plan
+	3, // 2: plugin.v1.CompileRequest.caller_zones:type_name -> plugin.v1.CompileRequest.CallerZonesEntry
+	6, // 3: plugin.v1.Candidate.latency:type_name -> google.protobuf.Duration
+	6, // 4: plugin.v1.Candidate.age:type_name -> google.protobuf.Duration
+	4, // 5: plugin.v1.Candidate.labels:type_name -> plugin.v1.Candidate.LabelsEntry
+	5, // 6: plugin.v1.CompileReply.plan:type_name -> dona.v1.Plan
+	6, // 7: plugin.v1.CompileReply.refresh_after:type_name -> google.protobuf.Duration
+	0, // 8: plugin.v1.Strategy.Compile:input_type -> plugin.v1.CompileRequest
+	2, // 9: plugin.v1.Strategy.Compile:output_type -> plugin.v1.CompileReply
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_strategy_proto_init() }
@@ -382,7 +416,7 @@ func file_plugin_v1_strategy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_plugin_v1_strategy_proto_rawDesc), len(file_plugin_v1_strategy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -41,6 +41,7 @@ type Program struct {
 	policy      []string
 	ruleID      string
 	plan        *donav1.Plan
+	zone        string                   // the caller's; may be empty
 	hash        donav1.HashPolicy_Source // of the plan; unspecified = it does not hash
 	hashName    string                   // of the attribute
 	timed       bool                     // the plan chooses by how long calls took
@@ -78,6 +79,11 @@ type weight struct {
 // the snapshot must not be used: its plan cannot be executed, or it contradicts
 // itself.
 func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
+	return CompileForZone(s, loads, "")
+}
+
+// CompileForZone is like [Compile] for a caller in a zone, which may have a plan of its own.
+func CompileForZone(s *donav1.ConfigSnapshot, loads *plan.Loads, zone string) (*Program, error) {
 	if loads == nil {
 		loads = &plan.Loads{}
 	}
@@ -91,6 +97,7 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 		policy:     slices.Clone(s.GetResidency().GetAllowedRegions()),
 		ruleID:     s.GetResidency().GetRuleId(),
 		plan:       s.GetPlan(),
+		zone:       zone,
 		resort:     s.GetLastResort(),
 		values:     map[string]uint32{},
 	}
@@ -279,16 +286,19 @@ func (p *Program) newPool(by *donav1.Plan, members []int32) *pool {
 	if len(members) == 0 {
 		return nil
 	}
-	candidates := make([]plan.Candidate, len(members))
+	candidates, variant := make([]plan.Candidate, len(members)), p.endpoints[members[0]].Variant
 	for i, m := range members {
 		e, d := &p.endpoints[m], &p.details[m]
 		candidates[i] = plan.Candidate{ID: e.ID, Group: e.Zone, Weight: max(d.weight, 1), Load: d.load}
+		if e.Variant != variant {
+			variant = ""
+		}
 	}
-	picker, err := plan.New(by, candidates, rand.Uint64())
+	picker, err := plan.NewForZone(by, p.zone, variant, candidates, rand.Uint64())
 	if err != nil {
 		panic("decide: validated plan was rejected: " + err.Error())
 	}
-	return &pool{picker: picker, members: members}
+	return &pool{picker: picker, members: members, zoned: plan.ForZone(by, p.zone, variant)}
 }
 
 // FlagVariant returns the variant that the deciding flag of a Result gave. For a value

@@ -2,6 +2,8 @@ package decide
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -251,10 +253,29 @@ func (t *Trace) picked(p *Program, from *pool, key uint64, endpoint int32) {
 	if s := p.plan.GetStrategy(); s != "" {
 		detail += ", plan of strategy " + s
 	}
+	details := []string{detail}
+	if p.zone != "" {
+		details = append(details, zoneDetail(p.zone, from.zoned))
+	}
 	if endpoint < 0 {
-		t.add("pick", "none left", detail)
+		t.add("pick", "none left", details...)
 		return
 	}
 	e := p.endpoints[endpoint]
-	t.add("pick", e.ID+" at "+e.Address, detail)
+	t.add("pick", e.ID+" at "+e.Address, details...)
+}
+
+func zoneDetail(zone string, zoned *donav1.Plan) string {
+	if zoned == nil {
+		return "no plan for callers in zone " + zone
+	}
+	var total float64
+	for _, share := range zoned.GroupWeights {
+		total += float64(share)
+	}
+	line := "plan for callers in zone " + zone
+	for _, group := range slices.Sorted(maps.Keys(zoned.GroupWeights)) {
+		line += fmt.Sprintf(", %.1f%% to %q", 100*float64(zoned.GroupWeights[group])/total, group)
+	}
+	return line
 }

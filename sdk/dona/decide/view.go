@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
@@ -40,7 +41,8 @@ type View struct {
 
 type pool struct {
 	picker  *plan.Picker
-	members []int32 // endpoint of each candidate
+	members []int32      // endpoint of each candidate
+	zoned   *donav1.Plan // the plan of the caller's zone, for traces; may be nil
 }
 
 type share struct {

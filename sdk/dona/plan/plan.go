@@ -177,6 +177,7 @@ type Picker struct {
 	wheel     wheel        // round robin, of this tier
 	ring      *ring        // consistent hash
 	spill     *Picker      // tiers: the next one, for when this one has no room
+	remote    *Picker      // of a zone's plan: the other zones, for failover
 
 	_    [64]byte // the position is written by every pick, all above only read
 	next atomic.Uint64
@@ -198,9 +199,12 @@ func New(p *donav1.Plan, candidates []Candidate, start uint64) (*Picker, error) 
 	if err := Check(p); err != nil {
 		return nil, err
 	}
-	shares := shares(p, candidates)
+	return build(p, candidates, shares(p, candidates), start), nil
+}
+
+func build(p *donav1.Plan, candidates []Candidate, shares []uint64, start uint64) *Picker {
 	if p.GetAlgorithm() == tiered {
-		return newTiers(p.GetGroupTiers(), candidates, shares, start), nil
+		return newTiers(p.GetGroupTiers(), candidates, shares, start)
 	}
 	k := newPicker(candidates, shares)
 	k.algorithm = p.GetAlgorithm()
@@ -219,7 +223,7 @@ func New(p *donav1.Plan, candidates []Candidate, start uint64) (*Picker, error) 
 	default:
 		k.turn(start)
 	}
-	return k, nil
+	return k
 }
 
 func newPicker(candidates []Candidate, shares []uint64) *Picker {
@@ -268,6 +272,9 @@ func (k *Picker) Choose(key uint64, tried []string) (index int, load *Load) {
 			a = b
 		}
 		return int(a.index), a.load
+	}
+	if len(tried) > 0 && k != nil && k.remote != nil {
+		return k.failOver(key, tried)
 	}
 	for ; k != nil; k = k.spill {
 		if s := k.pick(key, tried); s >= 0 {

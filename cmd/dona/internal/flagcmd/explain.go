@@ -19,6 +19,7 @@ import (
 type explainFlags struct {
 	unit    string
 	flag    string
+	zone    string
 	attrs   []string
 	regions []string
 }
@@ -40,7 +41,7 @@ pass --attr @now=2026-06-01.
 			if err != nil {
 				return err
 			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, request) })
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, f.zone, request) })
 		},
 	}
 	fl := cmd.Flags()
@@ -48,11 +49,15 @@ pass --attr @now=2026-06-01.
 	fl.StringVar(&f.flag, "flag", "", "evaluate only this flag")
 	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float or bool; repeatable")
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
+	fl.StringVar(&f.zone, "zone", "", "zone of the caller, to show that zone's plan")
 	return cmd
 }
 
 func (f *explainFlags) request() (decide.Request, error) {
 	request := decide.Request{Unit: f.unit, Regions: f.regions}
+	if err := limits.OptionalName(f.zone); err != nil {
+		return request, cliapp.Usagef("--zone %v", err)
+	}
 	for _, text := range f.attrs {
 		attribute, err := parseAttribute(text)
 		if err != nil {
@@ -94,12 +99,12 @@ func parseAttribute(text string) (decide.Attribute, error) {
 	return decide.Attribute{}, cliapp.Usagef("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(value), kind)
 }
 
-func explain(a *cliapp.App, c *cliapp.Conn, service, flag string, request decide.Request) error {
+func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request decide.Request) error {
 	reply, err := c.Status(service)
 	if err != nil {
 		return err
 	}
-	program, err := decide.Compile(reply.GetConfig(), nil)
+	program, err := decide.CompileForZone(reply.GetConfig(), nil, zone)
 	if err != nil {
 		return cliapp.Failf("SNAPSHOT", "explain %s: a client would reject this snapshot: %v", service, err)
 	}

@@ -27,7 +27,7 @@ type proxyFlags struct {
 	config proxy.Config
 
 	listen, metricsListen, accessLog   string
-	caller, region, cacheDir           string
+	caller, region, zone, cacheDir     string
 	cert, key                          string
 	upstreamCA, upstreamName           string
 	upstreamTLS, upstreamSPIFFE        bool
@@ -44,6 +44,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
+	fs.StringVar(&f.zone, "zone", "", "zone that the proxy runs in, for strategies such as same-zone (default $DONA_ZONE)")
 	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable")
 	fs.StringVar(&f.cert, "tls-cert", "", "PEM certificate chain for the listener; reloaded on change")
 	fs.StringVar(&f.key, "tls-key", "", "PEM private key for --tls-cert")
@@ -104,7 +105,7 @@ func checkProxyFlag(flag *pflag.Flag) error {
 	switch flag.Name {
 	case "service", "caller":
 		err = limits.Service(value)
-	case "region":
+	case "region", "zone":
 		err = limits.OptionalName(value)
 	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name":
 		if value == "" {

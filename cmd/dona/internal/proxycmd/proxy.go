@@ -55,6 +55,7 @@ the requests in flight and exits with code 0.`,
 
 func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	w, err := workload.Dial(ctx, a, workload.Options{Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll},
+		dona.WithZone(cmp.Or(f.zone, a.Getenv("DONA_ZONE"))),
 		dona.WithStreamGrace(f.streamGrace), dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}))
 	if err != nil {
 		return err

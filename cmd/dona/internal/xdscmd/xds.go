@@ -21,7 +21,7 @@ func Command(a *cliapp.App) *cobra.Command {
 }
 
 func bootstrapCommand(a *cliapp.App) *cobra.Command {
-	var socket, caller, region string
+	var socket, caller, region, zone string
 	var plaintext bool
 	cmd := &cobra.Command{
 		Use:   "bootstrap --socket PATH",
@@ -48,7 +48,13 @@ For a host without mTLS, use --plaintext instead. This command does not contact 
 			if err := limits.OptionalName(region); err != nil {
 				return cliapp.Usagef("--region %v", err)
 			}
-			node["locality"] = map[string]string{"region": region}
+			if err := limits.OptionalName(zone); err != nil {
+				return cliapp.Usagef("--zone %v", err)
+			}
+			locality := map[string]string{"region": region}
+			if node["locality"] = locality; zone != "" {
+				locality["zone"] = zone
+			}
 			uri, err := xdsServer(a, socket)
 			if err != nil {
 				return err
@@ -62,6 +68,7 @@ For a host without mTLS, use --plaintext instead. This command does not contact 
 	cmd.Flags().BoolVar(&plaintext, "plaintext", false, "connect directly to --host, without TLS")
 	cmd.Flags().StringVar(&caller, "caller", "", "calling service, for sharing rules (default: the agent's identity)")
 	cmd.Flags().StringVar(&region, "region", "", "caller's region, for sharing rules")
+	cmd.Flags().StringVar(&zone, "zone", "", "caller's zone, for strategies such as same-zone")
 	return cmd
 }
 
