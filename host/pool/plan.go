@@ -9,7 +9,6 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
 	"github.com/dodona-project/dodona/host/internal/planner"
-	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -76,12 +75,12 @@ func routingsOf(c *poolconfig.Config) []poolconfig.Routing {
 
 func (s *planSource) Read(ctx context.Context, routing string, _ bool) (in planner.Input, err error) {
 	var have *published
-	var active map[string]uint32
+	var loads map[string]proxyLoad
 	var now int64
 	if err := s.pool.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		now = tx.Now().UnixMilli()
 		if have, err = s.pool.lookUp(tx); err == nil {
-			active, err = activeUses(tx)
+			loads, err = proxyLoads(tx)
 		}
 		return err
 	}); err != nil || have == nil {
@@ -103,31 +102,16 @@ func (s *planSource) Read(ctx context.Context, routing string, _ bool) (in plann
 		}
 		for _, proxy := range proxies[u.Name] {
 			if usable(proxy, now) {
-				in.Candidates = append(in.Candidates, &pluginv1.Candidate{
+				in.Candidates = append(in.Candidates, loads[proxy.Id].fill(&pluginv1.Candidate{
 					Id: proxy.Id, Group: u.Name, Labels: mergeLabels(u.Labels, proxy.Labels), Priority: ref.Priority,
-					Weight: max(u.CapacityPerProxy, 1), Capacity: u.CapacityPerProxy, Active: active[proxy.Id],
-				})
+					Weight: max(u.CapacityPerProxy, 1), Capacity: u.CapacityPerProxy,
+				}))
 			}
 		}
 	}
 	in.Strategy = r.Strategy
 	in.Config, err = asStruct(r.StrategyConfig)
 	return in, err
-}
-
-// activeUses counts the uses of each proxy by the workers' newest reports.
-func activeUses(tx store.ReadTx) (map[string]uint32, error) {
-	crews, err := loadCrews(tx)
-	if err != nil {
-		return nil, err
-	}
-	active := map[string]uint32{}
-	for _, c := range crews {
-		for _, counter := range ownership.Counters(c.runtime) {
-			active[counter.ProxyID] += counter.Active
-		}
-	}
-	return active, nil
 }
 
 func (s *planSource) Keys(routing string) (plan, planning string) {

@@ -103,6 +103,7 @@ type Pool struct {
 	poke      chan struct{}             // share out now
 	shared    sharedSet
 	starved   starvation
+	traffic   trafficBuffer
 
 	mu     sync.Mutex
 	silent map[string]silence // workers that are not heard of; the sweep's
@@ -142,6 +143,7 @@ func (p *Pool) Run(ctx context.Context) error {
 	var planner sync.WaitGroup
 	defer planner.Wait()
 	planner.Go(func() { p.plan(ctx) })
+	planner.Go(func() { p.storeTraffic(ctx) })
 	if p.o.Registerer != nil {
 		planner.Go(func() { p.counting(ctx) })
 	}

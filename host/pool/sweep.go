@@ -272,7 +272,7 @@ func (p *Pool) takeOwned(tx store.Tx, c *crew, owned []store.Entry) error {
 }
 
 func (p *Pool) forgetWorker(tx store.Tx, id string) error {
-	for _, key := range append(crewKeys(id), outcomesKey(id), viewKey(id)) {
+	for _, key := range append(crewKeys(id), outcomesKey(id), trafficKey(id), viewKey(id)) {
 		if err := tx.Delete(key); err != nil {
 			return err
 		}

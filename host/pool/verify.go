@@ -190,6 +190,7 @@ func (v *verifier) worker(id string, epoch uint64) {
 	v.read(workerKey(id), new(statev1.WorkerState))
 	for key, m := range map[string]proto.Message{
 		issuedKey(id): new(statev1.WorkerSnapshots), runtimeKey(id): new(statev1.WorkerRuntime), outcomesKey(id): new(statev1.WorkerOutcomes),
+		trafficKey(id): new(statev1.WorkerTraffic),
 	} {
 		v.read(key, m)
 	}

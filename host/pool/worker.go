@@ -361,6 +361,7 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 		return 0, err
 	}
 	digest := sha256.Sum256(bytes)
+	var replay bool
 	err = p.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		if _, err := tx.GetMany(append(crewKeys(b.WorkerId), outcomesKey(b.WorkerId))...); err != nil {
 			return err
@@ -373,7 +374,7 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 		if err := loadSoft(tx, outcomesKey(b.WorkerId), have); err != nil {
 			return err
 		}
-		replay, err := ownership.Outcomes(have, b.SessionId, b.Sequence, digest[:])
+		replay, err = ownership.Outcomes(have, b.SessionId, b.Sequence, digest[:])
 		if err != nil || replay {
 			return err
 		}
@@ -382,6 +383,9 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 		}
 		return p.applyOutcomes(tx, config, b.WorkerId, b.Outcomes)
 	})
+	if err == nil && !replay {
+		p.traffic.add(b.WorkerId, b.Outcomes)
+	}
 	p.metrics.reported(err)
 	return b.Sequence, err
 }

@@ -17,8 +17,10 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// candidates runs a planner until it asks for a plan, and returns what it asks with.
-func (w *world) candidates() []*pluginv1.Candidate {
+func (w *world) candidates() []*pluginv1.Candidate { return w.compileRequest().Candidates }
+
+// compileRequest runs a planner until it calls the strategy, and returns the request.
+func (w *world) compileRequest() *pluginv1.CompileRequest {
 	w.tb.Helper()
 	c := &compiler{changed: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -28,7 +30,7 @@ func (w *world) candidates() []*pluginv1.Candidate {
 	eventually(w.tb, func() bool { return c.count() > 0 }, func() string { return "no plan is asked for" })
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.calls[0].Candidates
+	return c.calls[0]
 }
 
 // A strategy is told of each endpoint what it registered, what its heartbeats say
@@ -57,9 +59,9 @@ func TestCandidates(t *testing.T) {
 	}
 	got := w.candidates()
 	want := []*pluginv1.Candidate{
-		{Id: "a", Group: "eu-1", Region: "eu", Weight: 10, Capacity: 50, Active: 12, Utilization: 0.25,
+		{Id: "a", Variant: "v1", Group: "eu-1", Region: "eu", Weight: 10, Capacity: 50, Active: 12, Utilization: 0.25,
 			ErrorRate: 0.125, Requests: 8, Latency: durationpb.New(20 * time.Millisecond), Labels: map[string]string{"rack": "7"}},
-		{Id: "b", Region: "eu", Weight: 10},
+		{Id: "b", Variant: "v1", Region: "eu", Weight: 10},
 	}
 	if len(got) != len(want) {
 		t.Fatalf("%d candidates, want %d", len(got), len(want))
@@ -71,6 +73,27 @@ func TestCandidates(t *testing.T) {
 		c.Age = nil
 		if !proto.Equal(c, want[i]) {
 			t.Errorf("candidate %v, want %v", c, want[i])
+		}
+	}
+}
+
+func TestLoadIsDerivedFromReportedCalls(t *testing.T) {
+	w, advance := newWorldWithClock(t)
+	b := beat("a", "v1", "eu")
+	b.Capacity = 20
+	w.register(b)
+	for i, step := range []struct {
+		after       time.Duration
+		seconds     uint32 // that the newly reported calls took in all
+		active      uint32
+		utilization float64
+	}{{0, 0, 0, 0}, {time.Second, 10, 1, 0.05}, {19 * time.Second, 90, 5, 0.25}, {5 * time.Second, 900, 40, 1}, {30 * time.Second, 0, 0, 0}} {
+		advance(step.after)
+		w.update(func(tx store.Tx) error {
+			return w.plane.CountCalls(tx, "web", "a", service.Calls{Requests: step.seconds, Measured: step.seconds, LatencyUs: 1e6 * uint64(step.seconds)})
+		})
+		if c := w.candidates()[0]; c.Active != step.active || c.Utilization != step.utilization {
+			t.Errorf("step %d: %v, want %+v", i, c, step)
 		}
 	}
 }

@@ -142,7 +142,7 @@ func readStamps(tx store.ReadTx, services []string) (map[string]planStamp, error
 
 func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (in planner.Input, err error) {
 	err = s.plane.store.View(ctx, func(tx store.ReadTx) error {
-		if _, err := tx.GetMany(policyKey(service), headKey(service)); err != nil {
+		if _, err := tx.GetMany(policyKey(service), headKey(service), zonesKey(service)); err != nil {
 			return err
 		}
 		policy, err := s.plane.Policy(tx, service)
@@ -157,7 +157,11 @@ func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (
 		if err != nil {
 			return err
 		}
-		in = planner.Input{Strategy: cmp.Or(policy.Strategy, DefaultStrategy), Config: policy.StrategyConfig}
+		in = planner.Input{Strategy: cmp.Or(policy.Strategy, DefaultStrategy), Config: policy.StrategyConfig,
+			AllowedRegions: policy.GetResidency().GetAllowedRegions()}
+		if in.CallerZones, err = callerZones(tx, service); err != nil {
+			return err
+		}
 		for _, e := range endpoints {
 			if live(e.message) {
 				in.Candidates = append(in.Candidates, candidate(e.id, e.message, loads[e.id], tx.Now()))
@@ -170,7 +174,7 @@ func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (
 
 // endpointLoad is what heartbeats and client reports show of an endpoint.
 type endpointLoad struct {
-	inFlight    uint32
+	inFlight    float64 // from heartbeats, or else the average of the reported calls
 	utilization float64
 	calls       recent
 }
@@ -209,19 +213,37 @@ func (s *planSource) readLoads(tx store.ReadTx, service string, endpoints []*end
 		if _, err := loadDerived(tx, callsKey(service, id), &calls); err != nil {
 			return nil, err
 		}
-		loads[id] = endpointLoad{lease.InFlight, min(lease.Utilization, 1), recentCalls(&calls, tx.Now())}
+		load := endpointLoad{float64(lease.InFlight), lease.Utilization, recentCalls(&calls, tx.Now())}
+		if lease.InFlight == 0 && load.calls.requests > 0 { // Little's law
+			load.inFlight = float64(load.calls.requests) * load.calls.latency.Seconds() / windowLength(&calls, tx.Now()).Seconds()
+		}
+		loads[id] = load
 	}
 	s.loads.put(service, len(loads), loadSample{cached.taken, loads})
 	return loads, nil
 }
 
+// windowLength returns the time that an endpoint's recent calls cover. It is at least one
+// slot, so that a single batch does not look like a burst.
+func windowLength(calls *statev1.EndpointCalls, now time.Time) time.Duration {
+	oldest := len(calls.Requests) - 1
+	for oldest > 0 && calls.Requests[oldest] == 0 {
+		oldest--
+	}
+	return max(now.Sub(time.UnixMilli((calls.Slot-int64(oldest))*callSlot.Milliseconds())), callSlot)
+}
+
 // candidate describes an endpoint to a strategy. Endpoints have no configured priority.
 func candidate(id string, ep *statev1.EndpointState, load endpointLoad, now time.Time) *pluginv1.Candidate {
 	c := &pluginv1.Candidate{
-		Id: id, Group: ep.Endpoint.Zone, Region: ep.Endpoint.Region, Labels: ep.Labels,
+		Id: id, Group: ep.Endpoint.Zone, Region: ep.Endpoint.Region, Variant: ep.Endpoint.Variant, Labels: ep.Labels,
 		Weight: max(ep.Endpoint.LbWeight, 1), Capacity: ep.Capacity,
-		Active: load.inFlight, Utilization: load.utilization, Requests: uint32(min(load.calls.requests, math.MaxUint32)),
-		Age: durationpb.New(max(now.Sub(time.UnixMilli(ep.RegisteredMs)), 0)),
+		Active: uint32(min(math.Round(load.inFlight), math.MaxUint32)), Utilization: min(load.utilization, 1),
+		Requests: uint32(min(load.calls.requests, math.MaxUint32)),
+		Age:      durationpb.New(max(now.Sub(time.UnixMilli(ep.RegisteredMs)), 0)),
+	}
+	if c.Utilization == 0 && c.Capacity > 0 {
+		c.Utilization = min(load.inFlight/float64(c.Capacity), 1)
 	}
 	if load.calls.requests > 0 {
 		c.ErrorRate = float64(load.calls.errs) / float64(load.calls.requests)

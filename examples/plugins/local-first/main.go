@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"math"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -15,6 +16,10 @@ type config struct {
 	Region string  `json:"region" jsonschema:"minLength=1,description=preferred region"`
 	Full   float64 `json:"full,omitempty" jsonschema:"exclusiveMinimum=0,maximum=1,description=utilization at which calls spill over to other regions; 0.7 by default"`
 }
+
+// assumedCapacity is the number of concurrent calls that fill an endpoint which registered
+// without a capacity and reports no utilization.
+const assumedCapacity = 10
 
 type localFirst struct{}
 
@@ -33,8 +38,12 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 	}
 	busy, weights := uint64(0), uint64(0) // of the region, in thousandths; whole numbers add up in any order
 	for _, x := range req.GetCandidates() {
-		if w := uint64(x.GetWeight()); x.GetRegion() == c.Region && x.GetUtilization() >= 0 {
-			busy, weights = busy+w*uint64(1000*min(x.GetUtilization(), 1)), weights+w
+		utilization := x.GetUtilization()
+		if utilization == 0 && x.GetCapacity() == 0 {
+			utilization = float64(x.GetActive()) / assumedCapacity
+		}
+		if w := uint64(x.GetWeight()); x.GetRegion() == c.Region && utilization >= 0 {
+			busy, weights = busy+w*uint64(1000*min(utilization, 1)), weights+w
 		}
 	}
 	plan := &donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_LEAST_CONNECTIONS, Weights: map[string]uint32{}}
@@ -48,7 +57,7 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 	}
 	for _, x := range req.GetCandidates() {
 		if x.GetRegion() != c.Region {
-			plan.Weights[x.GetId()] = uint32(min(spill*float64(x.GetWeight()), 1_000_000))
+			plan.Weights[x.GetId()] = uint32(min(math.Ceil(spill*float64(x.GetWeight())), 1_000_000))
 		}
 	}
 	return reply, nil
