@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/prometheus"
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
+	"github.com/dodona-project/dodona/builtin/internal/samezone"
 	execprobe "github.com/dodona-project/dodona/builtin/probe/exec"
 	"github.com/dodona-project/dodona/builtin/probe/grpc"
 	"github.com/dodona-project/dodona/builtin/probe/http"
@@ -59,6 +60,8 @@ func All() []*plugin.Plugin {
 			plugin.Summary("consistent hashing with bounded loads")),
 		plugin.StrategyOf(peakewma.Name, version, peakewma.Strategy{},
 			plugin.Summary("lowest latency times in-flight calls among a weighted random sample")),
+		plugin.StrategyOf(samezone.Name, version, samezone.Strategy{},
+			plugin.Summary("the caller's zone first, spilling over by capacity and health")),
 		plugin.AnalysisOf("prometheus", version, prometheusAnalysis{}, plugin.Preflight(),
 			plugin.Summary("one instant query against a Prometheus-compatible API")),
 		plugin.AnalysisOf(sequential.Name, version, sequential.Analysis{}, plugin.OwnVerdict(),
