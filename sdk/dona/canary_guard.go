@@ -43,6 +43,7 @@ func (r *recentCalls) rate() float64 { return float64(r.failures()) / float64(ma
 // useStale routes by the held snapshot, marked as stale. Only the watch calls it.
 func (s *Service) useStale() {
 	normal, config := &state{program: s.held.program, stale: true}, s.held.snapshot.Config()
+	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {
 		canary := config.Weights[at].Variant
