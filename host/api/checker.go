@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,6 +82,7 @@ func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlp
 	if req.SupportedProtocolVersion != checkerProtocol {
 		return nil, refusal.New(refusal.Precondition, "the checker uses protocol version %d, this host uses %d", req.SupportedProtocolVersion, checkerProtocol)
 	}
+	r.Alarm = line.Of(strings.Join(req.Alarms, "; "), 1<<10)
 	window, err := s.Tasks.Register(ctx, r)
 	if err != nil {
 		return nil, err
@@ -136,6 +138,7 @@ func task(t check.Task) *controlplanev1.CheckTask {
 	}
 	if t.Proxy == nil {
 		m.Service, m.EndpointId, m.EndpointAddress = t.Scope, t.ID, t.Address
+		m.Variant, m.Labels = t.Variant, t.Labels
 		return m
 	}
 	m.ProxyId, m.Proxy, m.Credential = t.Proxy.ProxyId, t.Proxy, t.Credential

@@ -119,7 +119,8 @@ type Target struct {
 	ID, Address     string
 	RegisteredMs    int64 // with the address, which registration of the id it is
 	Out             bool
-	Variant, Region string // for people
+	Variant, Region string
+	Labels          string // a JSON object, so that targets stay comparable; empty = none
 
 	// Of a Reducer.
 	Proxy        string

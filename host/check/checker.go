@@ -137,13 +137,13 @@ func (c *Checker) check(ctx context.Context, t Task) Report {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(max(t.Attempts, 1))*(t.Timeout+probe.Slack))
 	defer cancel()
 	for range max(t.Attempts, 1) {
-		address := t.Address
+		address, service := t.Address, t.Scope
 		if t.Proxy != nil {
-			address = "" // it is one or the other
+			address, service = "", "" // it is one or the other
 		}
 		o, err := c.prober.Check(ctx, t.Probe, t.Config, &pluginv1.CheckRequest{
 			EndpointAddress: address, Proxy: t.Proxy, Credential: t.Credential, Level: r.Subject.Level,
-			Url: t.URL, ExpectStatus: t.ExpectStatus, Timeout: durationpb.New(t.Timeout),
+			Url: t.URL, ExpectStatus: t.ExpectStatus, Timeout: durationpb.New(t.Timeout), Service: service, Variant: t.Variant, Labels: t.Labels,
 		})
 		if r.Subject.EgressIP = ""; o.EgressIP.IsValid() {
 			r.Subject.EgressIP = o.EgressIP.String()

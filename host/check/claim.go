@@ -33,6 +33,10 @@ type Task struct {
 	Deadline         time.Time     // by the store's clock, for all attempts
 	Overdue          time.Duration // since it was due
 
+	// Of an endpoint.
+	Variant string
+	Labels  map[string]string
+
 	// Of a proxy. The credential was looked up for this claim, and is nowhere kept.
 	Level        controlplanev1.CheckLevel // 0 = BASIC
 	Proxy        *controlplanev1.Proxy
@@ -350,7 +354,7 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 		return nil, true, nil
 	}
 	give := &Task{
-		Plane: o.group.plane, Scope: o.group.scope, ID: id, Address: t.Address, Probe: o.Probe, Config: o.Config,
+		Plane: o.group.plane, Scope: o.group.scope, ID: id, Address: t.Address, Probe: o.Probe, Config: o.Config, Variant: t.Variant, Labels: t.Labels,
 		Level: o.level(), Routing: t.Routing, URL: t.Url, Timeout: c.o.Rules.Timeout, Attempts: c.o.Rules.Attempts,
 		Deadline: time.UnixMilli(c.now).Add(c.o.Rules.Deadline()), Overdue: time.Duration(c.now-t.DueMs) * time.Millisecond,
 	}

@@ -30,6 +30,7 @@ type Registration struct {
 	Levels   []controlplanev1.CheckLevel
 	Probes   []string
 	Window   uint32 // tasks that it wants to hold at once
+	Alarm    string // problems with its plugins; empty = none
 }
 
 // Register lets a checker outside the hosts take tasks, and returns how many it may
@@ -59,6 +60,7 @@ func (b *Broker) Register(ctx context.Context, r Registration) (window uint32, e
 		// It is there once it asks for tasks.
 		own.UntilMs = max(own.UntilMs, tx.Now().UnixMilli())
 		own.Outside, own.InstanceId, own.Window, own.Levels, own.Probes = true, r.Instance, window, r.Levels, r.Probes
+		own.Alarm = r.Alarm
 		if err := store.Save(tx, checkerKey(r.Checker), &own); err != nil {
 			return err
 		}

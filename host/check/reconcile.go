@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"hash/maphash"
 	"maps"
@@ -168,7 +169,12 @@ func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t staggered, o
 	next := &statev1.Check{
 		Plane: g.plane, Scope: g.scope, Id: t.ID, Address: t.Address, RegisteredMs: t.RegisteredMs, Asked: asked,
 		ProxyId: t.Proxy, Level: how.Level, Routing: t.Routing, Url: t.URL, EveryMs: t.Every.Milliseconds(), Lane: t.Lane,
-		DueMs: now + t.delayMs,
+		DueMs: now + t.delayMs, Variant: t.Variant,
+	}
+	if t.Labels != "" {
+		if err := json.Unmarshal([]byte(t.Labels), &next.Labels); err != nil {
+			return err
+		}
 	}
 	switch {
 	case old == nil || old.Address != t.Address || old.RegisteredMs != t.RegisteredMs:
@@ -192,9 +198,9 @@ func (b *Broker) reconcileTarget(tx store.Tx, g group, how Scope, t staggered, o
 				next.Health.Health = unknown
 			}
 		}
-	case old.EveryMs != next.EveryMs:
+	case old.EveryMs != next.EveryMs || old.Variant != next.Variant || !maps.Equal(old.Labels, next.Labels):
 		same := proto.CloneOf(old)
-		same.EveryMs = next.EveryMs
+		same.EveryMs, same.Variant, same.Labels = next.EveryMs, next.Variant, next.Labels
 		if same.DueMs = min(old.DueMs, now+milliseconds(b.drawn(t.Every))); t.Every == 0 {
 			same.DueMs = old.DueMs
 		}

@@ -2,6 +2,7 @@ package check
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,11 +76,14 @@ func (b *Broker) forget(ctx context.Context) error {
 // judge looks at the scopes where something fails.
 func (b *Broker) judge(ctx context.Context) error {
 	var troubled []group
+	var live map[string]*statev1.Checker
 	var now time.Time
 	if err := b.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		now = tx.Now()
+		var liveErr error
 		troubled, err = b.troubled(tx)
-		return err
+		live, liveErr = liveCheckers(tx, now.UnixMilli())
+		return cmp.Or(err, liveErr)
 	}); err != nil {
 		return err
 	}
@@ -116,8 +120,13 @@ func (b *Broker) judge(ctx context.Context) error {
 		return err
 	}
 	b.streaks.addAlarms(alarms, now)
+	for id, c := range live {
+		if c.Alarm != "" {
+			alarms[group{"checker", id}] = c.Alarm
+		}
+	}
 	b.tell(alarms)
-	return errors.Join(damage, b.doubt(ctx, tallies))
+	return errors.Join(damage, b.doubt(ctx, live, now.UnixMilli(), tallies))
 }
 
 // tell shows the alarms, and logs those that came and went.
@@ -152,16 +161,7 @@ func (b *Broker) troubled(tx store.ReadTx) (scopes []group, err error) {
 
 // doubt finds the checkers that fail nearly everything of several of the scopes that
 // were judged, and writes down since when. The next look judges by it.
-func (b *Broker) doubt(ctx context.Context, tallies map[string]map[string]Tally) error {
-	var live map[string]*statev1.Checker
-	var now int64
-	if err := b.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		now = tx.Now().UnixMilli()
-		live, err = liveCheckers(tx, now)
-		return err
-	}); err != nil {
-		return err
-	}
+func (b *Broker) doubt(ctx context.Context, live map[string]*statev1.Checker, now int64, tallies map[string]map[string]Tally) error {
 	for id, c := range live {
 		doubtful := Doubtful(slices.Collect(maps.Values(tallies[id])))
 		if doubtful == (c.DoubtedMs != 0) {

@@ -1,6 +1,8 @@
 package service
 
 import (
+	"encoding/json"
+
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
@@ -61,9 +63,13 @@ func (p *Plane) Targets(tx store.ReadTx, service string) ([]check.Target, error)
 		if ep.Draining {
 			continue
 		}
+		var labels []byte
+		if len(ep.Labels) > 0 {
+			labels, _ = json.Marshal(ep.Labels) // strings always marshal
+		}
 		targets = append(targets, check.Target{
 			ID: e.id, Address: ep.Endpoint.Address, RegisteredMs: ep.RegisteredMs, Out: ep.Out,
-			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region,
+			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region, Labels: string(labels),
 		})
 	}
 	return targets, nil

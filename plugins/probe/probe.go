@@ -101,6 +101,7 @@ func (f *Facade) Check(ctx context.Context, plugin string, config *structpb.Stru
 	send := &pluginv1.CheckRequest{
 		InstanceId: in.ID, Proxy: req.GetProxy(), EndpointAddress: req.GetEndpointAddress(), Credential: req.GetCredential(),
 		Level: req.GetLevel(), Url: req.GetUrl(), Timeout: req.GetTimeout(), ExpectStatus: req.GetExpectStatus(),
+		Service: req.GetService(), Variant: req.GetVariant(), Labels: req.GetLabels(),
 	}
 	ctx = plugins.WithSecrets(ctx, secrets(req.GetCredential())...)
 	var reply *pluginv1.CheckReply
@@ -116,7 +117,13 @@ func (f *Facade) Check(ctx context.Context, plugin string, config *structpb.Stru
 		return fail(err)
 	}
 	reply.Detail, reply.EgressIp = who.Redact(plugins.HideSecrets(ctx, reply.Detail)), redactInvalidIP(who, reply.EgressIp)
-	o, bad := check(req, reply, took)
+	if send.Proxy == nil && len(send.ExpectStatus) == 0 && reply.Status >= 400 {
+		// The configuration of an endpoint's probe can accept an error status, such as 401.
+		for _, code := range config.GetFields()["expect_status"].GetListValue().GetValues() {
+			send.ExpectStatus = append(send.ExpectStatus, uint32(code.GetNumberValue()))
+		}
+	}
+	o, bad := check(send, reply, took)
 	if bad != nil {
 		return fail(f.caller.Reject(id, bad.reason, bad.detail))
 	}

@@ -6,9 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/internal/reach"
@@ -25,6 +28,7 @@ const cannotExecute = 126
 
 // Config is a policy's probe_config.
 type Config struct {
+	reach.Ports
 	Command      string   `json:"command" jsonschema:"maxLength=63,description=name of an installed command"`
 	AllowWarning bool     `json:"allow_warning,omitempty" jsonschema:"description=treat exit code 1 as healthy"`
 	Allow        []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
@@ -39,7 +43,11 @@ func (Probe) Configure(_ context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	_, err = cmd.Expand(values("", netip.AddrPortFrom(netip.IPv4Unspecified(), 0)))
+	example := values(nil, "", netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
+	for _, p := range labelPlaceholder.FindAllStringSubmatch(strings.Join(cmd.Args, " "), -1) {
+		example[p[1]] = ""
+	}
+	_, err = cmd.Expand(example)
 	return errors.Join(err, reach.CheckAllow(c.Allow))
 }
 
@@ -51,8 +59,26 @@ func find(name string) (command.Command, error) {
 	return cmd, err
 }
 
-func values(hostname string, to netip.AddrPort) map[string]string {
-	return map[string]string{"hostname": hostname, "host": to.Addr().String(), "port": strconv.Itoa(int(to.Port())), "address": to.String()}
+var (
+	labelPlaceholder = regexp.MustCompile(`\{\{(label_[a-z0-9_]+)\}\}`)
+	notInVariable    = regexp.MustCompile(`[^a-z0-9]`)
+)
+
+// values returns the command's placeholders. Endpoints choose their own labels, so it omits
+// those that a careless script could mistake for an option, a path or shell syntax.
+func values(req *pluginv1.CheckRequest, hostname string, to netip.AddrPort) map[string]string {
+	all := map[string]string{"hostname": hostname, "host": to.Addr().String(), "port": strconv.Itoa(int(to.Port())), "address": to.String()}
+	addIfSafe := func(name, value string) {
+		if _, err := (command.Command{}).Expand(map[string]string{name: value}); err == nil {
+			all[name] = value
+		}
+	}
+	addIfSafe("service", req.GetService())
+	addIfSafe("variant", req.GetVariant())
+	for _, key := range slices.Sorted(maps.Keys(req.GetLabels())) {
+		addIfSafe("label_"+notInVariable.ReplaceAllString(strings.ToLower(key), "_"), req.Labels[key])
+	}
+	return all
 }
 
 // Check runs the command once.
@@ -65,10 +91,11 @@ func (Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.C
 	if err != nil {
 		return nil, err
 	}
-	hostname, port, err := reach.SplitAddress(req.GetEndpointAddress())
+	address, err := c.Address(req)
 	if err != nil {
 		return reach.Failed(ctx, err), nil
 	}
+	hostname, port, _ := reach.SplitAddress(address) // Address has checked it
 	addresses, err := reach.Dialer{Policy: reach.Allowing(c.Allow)}.Resolve(ctx, hostname)
 	if err != nil {
 		return reach.Failed(ctx, err), nil
@@ -78,7 +105,7 @@ func (Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.C
 	if len(cmd.Networks) > 0 && !slices.ContainsFunc(cmd.Networks, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 		return reach.Failed(ctx, &reach.Refusal{What: ip.String(), Why: "it is outside the networks of command " + cmd.Name}), nil
 	}
-	result, err := cmd.Run(ctx, values(hostname, netip.AddrPortFrom(ip, port)))
+	result, err := cmd.Run(ctx, values(req, hostname, netip.AddrPortFrom(ip, port)))
 	if errors.Is(err, context.DeadlineExceeded) {
 		return reach.Failed(ctx, err), nil
 	} else if err != nil {

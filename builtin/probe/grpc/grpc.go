@@ -4,6 +4,7 @@ package grpc
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
@@ -25,6 +27,8 @@ const Name = "grpc"
 
 // Config is what a policy's probe_config may hold.
 type Config struct {
+	reach.Ports
+	reach.Credentials
 	Service string     `json:"service,omitempty" jsonschema:"maxLength=256,description=service name to check; empty checks the whole server"`
 	TLS     *reach.TLS `json:"tls,omitempty" jsonschema:"description=use TLS; an empty object selects the defaults"`
 	Allow   []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
@@ -37,7 +41,7 @@ type Probe struct {
 
 // Configure refuses what the schema cannot see.
 func (Probe) Configure(_ context.Context, c Config) error {
-	if err := c.TLS.Check(); err != nil {
+	if err := errors.Join(c.TLS.Check(), c.CheckHeaders()); err != nil {
 		return err
 	}
 	return reach.CheckAllow(c.Allow)
@@ -51,15 +55,24 @@ func (p Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1
 
 // CheckWith makes one check before ctx ends.
 func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	if _, _, err := reach.SplitAddress(req.GetEndpointAddress()); err != nil {
+	address, err := c.Address(req)
+	if err != nil {
 		return reach.Failed(ctx, err)
+	}
+	var call []grpc.CallOption
+	for name, values := range c.Header() {
+		if name == "Host" {
+			call = append(call, grpc.CallAuthority(values[0]))
+		} else {
+			ctx = metadata.AppendToOutgoingContext(ctx, name, values[0])
+		}
 	}
 	door := &door{dialer: reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}}
 	secure := insecure.NewCredentials()
 	if c.TLS != nil {
-		secure = &watched{TransportCredentials: credentials.NewTLS(c.TLS.Client(req.GetEndpointAddress())), door: door}
+		secure = &watched{TransportCredentials: credentials.NewTLS(c.TLS.Client(address)), door: door}
 	}
-	conn, err := grpc.NewClient("passthrough:///"+req.GetEndpointAddress(),
+	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(secure), grpc.WithContextDialer(door.dial),
 		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithMaxHeaderListSize(reach.MaxBytes),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(reach.MaxBytes)),
@@ -68,7 +81,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 		return reach.Failed(ctx, err)
 	}
 	defer func() { _ = conn.Close() }()
-	reply, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: c.Service})
+	reply, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: c.Service}, call...)
 	switch code := status.Code(err); {
 	case code == codes.OK && reply.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING:
 		return reach.Good(0, "SERVING")

@@ -5,10 +5,12 @@ package http
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -31,10 +33,12 @@ const (
 
 // Config is what a policy's probe_config may hold.
 type Config struct {
+	reach.Ports
+	reach.Credentials
 	Path         string     `json:"path,omitempty" jsonschema:"maxLength=1024,description=path and query; / by default"`
 	Method       string     `json:"method,omitempty" jsonschema:"enum=GET,enum=HEAD,description=GET by default"`
 	Host         string     `json:"host,omitempty" jsonschema:"maxLength=253,description=Host header; the endpoint's address by default"`
-	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=399,description=accepted status codes; 200 to 399 by default"`
+	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=599,description=accepted status codes; 200 to 399 by default"`
 	ExpectBody   string     `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=string that must appear in the first 64 KiB of the body"`
 	TLS          *reach.TLS `json:"tls,omitempty" jsonschema:"description=use HTTPS; an empty object selects the defaults"`
 	Allow        []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
@@ -49,17 +53,20 @@ func (c Config) Check() error {
 		return fmt.Errorf("expect_status has %d codes: the limit is %d", len(c.ExpectStatus), maxStatuses)
 	}
 	for i, code := range c.ExpectStatus {
-		if code < 200 || code > 399 {
-			return fmt.Errorf("expect_status[%d] is %d: must be between 200 and 399", i, code)
+		if code < 200 || code > 599 {
+			return fmt.Errorf("expect_status[%d] is %d: must be between 200 and 599", i, code)
 		}
 	}
-	if strings.ContainsFunc(c.Host, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/\\@?#", r) }) {
+	if c.Host != "" && c.Header().Get("Host") != "" {
+		return errors.New("set either host or the Host header")
+	}
+	if strings.ContainsFunc(c.Host+c.Header().Get("Host"), func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/\\@?#", r) }) {
 		return errors.New("host must be a hostname with an optional port")
 	}
 	if c.Method == http.MethodHead && c.ExpectBody != "" {
 		return errors.New("expect_body is set with the method HEAD, which has no body: use GET")
 	}
-	if err := c.TLS.Check(); err != nil {
+	if err := errors.Join(c.TLS.Check(), c.CheckHeaders()); err != nil {
 		return err
 	}
 	return reach.CheckAllow(c.Allow)
@@ -98,8 +105,8 @@ func (p Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1
 
 // CheckWith makes one check before ctx ends.
 func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	address := req.GetEndpointAddress()
-	if _, _, err := reach.SplitAddress(address); err != nil {
+	address, err := c.Address(req)
+	if err != nil {
 		return reach.Failed(ctx, err)
 	}
 	u, err := c.target(address)
@@ -114,8 +121,10 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	if err != nil {
 		return reach.Unclear(0, "config: cannot build the request: %s", err)
 	}
+	r.Header = c.Header()
+	c.Host = cmp.Or(c.Host, r.Header.Get("Host"))
 	r.Host = c.Host
-	r.Header.Set("User-Agent", "dodona-probe")
+	r.Header.Set("User-Agent", cmp.Or(r.Header.Get("User-Agent"), "dodona-probe"))
 	life, end := context.WithCancel(ctx)
 	defer end()
 	if len(req.GetExpectStatus()) > 0 {
@@ -187,6 +196,7 @@ func (p Probe) client(life context.Context, c Config, address string) *http.Clie
 				return &redirect{text: "redirect to another origin is not followed; check a different path or add the redirect status to expect_status", elsewhere: true}
 			}
 			next.URL.Host, next.Host = first.URL.Host, c.Host
+			maps.Copy(next.Header, first.Header) // net/http drops credentials if the redirect names c.Host
 			return nil
 		},
 	}

@@ -5,9 +5,12 @@ package tcp
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"strings"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -20,9 +23,40 @@ const Name = "tcp"
 
 // Config is what a policy's probe_config may hold.
 type Config struct {
-	Send   string   `json:"send,omitempty" jsonschema:"maxLength=4096,description=data to send after connecting"`
-	Expect string   `json:"expect,omitempty" jsonschema:"maxLength=4096,description=string that must appear in the first 64 KiB of the response"`
-	Allow  []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
+	reach.Ports
+	Send      string   `json:"send,omitempty" jsonschema:"maxLength=4096,writeOnly=true,description=data to send after connecting"`
+	SendHex   string   `json:"send_hex,omitempty" jsonschema:"maxLength=8192,writeOnly=true,description=send as hexadecimal bytes"`
+	Password  string   `json:"password,omitempty" jsonschema:"maxLength=4096,writeOnly=true,description=replaces {{password}} in send"`
+	Expect    string   `json:"expect,omitempty" jsonschema:"maxLength=4096,description=string that must appear in the first 64 KiB of the response"`
+	ExpectHex string   `json:"expect_hex,omitempty" jsonschema:"maxLength=8192,description=expect as hexadecimal bytes"`
+	Allow     []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
+}
+
+// payloads returns the bytes to send and to expect. Errors never quote them.
+func (c Config) payloads() (send, want []byte, err error) {
+	if c.Password != "" {
+		if !strings.Contains(c.Send, "{{password}}") {
+			return nil, nil, errors.New("password requires {{password}} in send")
+		}
+		c.Send = strings.Replace(c.Send, "{{password}}", c.Password, 1)
+	}
+	send, sendErr := payload("send", c.Send, c.SendHex)
+	want, err = payload("expect", c.Expect, c.ExpectHex)
+	return send, want, errors.Join(sendErr, err)
+}
+
+func payload(field, text, hexText string) ([]byte, error) {
+	if hexText == "" {
+		return []byte(text), nil
+	}
+	data, err := hex.DecodeString(strings.Join(strings.Fields(hexText), ""))
+	switch {
+	case text != "":
+		return nil, fmt.Errorf("set either %s or %[1]s_hex", field)
+	case err != nil || len(data) == 0:
+		return nil, fmt.Errorf("%s_hex must be pairs of hexadecimal digits", field)
+	}
+	return data, nil
 }
 
 // Probe implements the plugin.
@@ -31,7 +65,10 @@ type Probe struct {
 }
 
 // Configure refuses what the schema cannot see.
-func (Probe) Configure(_ context.Context, c Config) error { return reach.CheckAllow(c.Allow) }
+func (Probe) Configure(_ context.Context, c Config) error {
+	_, _, err := c.payloads()
+	return errors.Join(err, reach.CheckAllow(c.Allow))
+}
 
 // Check checks by the configuration of the instance that is called.
 func (p Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error) {
@@ -41,22 +78,30 @@ func (p Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1
 
 // CheckWith makes one check before ctx ends.
 func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	conn, err := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}.Dial(ctx, req.GetEndpointAddress())
+	send, want, err := c.payloads()
+	if err != nil {
+		return reach.Unclear(0, "config: %s", err)
+	}
+	address, err := c.Address(req)
+	if err != nil {
+		return reach.Failed(ctx, err)
+	}
+	conn, err := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}.Dial(ctx, address)
 	if err != nil {
 		return reach.Failed(ctx, err)
 	}
 	defer func() { _ = conn.Close() }()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
-	if c.Send != "" {
-		if _, err := conn.Write([]byte(c.Send)); err != nil {
+	if len(send) > 0 {
+		if _, err := conn.Write(send); err != nil {
 			return reach.Failed(ctx, err)
 		}
 	}
-	if c.Expect == "" {
+	if len(want) == 0 {
 		return reach.Good(0, "connected")
 	}
-	return expect(ctx, conn, []byte(c.Expect))
+	return expect(ctx, conn, want)
 }
 
 // expect reads until the answer has what is expected.

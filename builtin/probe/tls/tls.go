@@ -21,6 +21,7 @@ const Name = "tls"
 // Config is what a policy's probe_config may hold.
 type Config struct {
 	reach.TLS
+	reach.Ports
 	MinDays int      `json:"min_days,omitempty" jsonschema:"minimum=0,maximum=3650,description=minimum remaining validity in days for every certificate in the chain"`
 	Allow   []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
@@ -51,12 +52,16 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	if p.Now != nil {
 		now = p.Now
 	}
-	raw, err := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}.Dial(ctx, req.GetEndpointAddress())
+	address, err := c.Address(req)
+	if err != nil {
+		return reach.Failed(ctx, err)
+	}
+	raw, err := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}.Dial(ctx, address)
 	if err != nil {
 		return reach.Failed(ctx, err)
 	}
 	defer func() { _ = raw.Close() }()
-	settings := c.Client(req.GetEndpointAddress())
+	settings := c.Client(address)
 	settings.Time = now
 	conn := tls.Client(raw, settings)
 	if err := conn.HandshakeContext(ctx); err != nil {

@@ -2837,6 +2837,7 @@ type RegisterCheckerRequest struct {
 	MaxInFlight              uint32                 `protobuf:"varint,4,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
 	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"` // probes that this checker can run
+	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"` // problems with its plugins, which hosts report; the first 1 KiB is kept
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -2909,6 +2910,13 @@ func (x *RegisterCheckerRequest) GetSupportedProtocolVersion() uint32 {
 func (x *RegisterCheckerRequest) GetProbes() []*ProbePlugin {
 	if x != nil {
 		return x.Probes
+	}
+	return nil
+}
+
+func (x *RegisterCheckerRequest) GetAlarms() []string {
+	if x != nil {
+		return x.Alarms
 	}
 	return nil
 }
@@ -3102,10 +3110,12 @@ type CheckTask struct {
 	ProbeConfig *structpb.Struct       `protobuf:"bytes,13,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
 	// Set when the task checks a service endpoint instead of a proxy; proxy_id is then
 	// empty.
-	Service         string   `protobuf:"bytes,14,opt,name=service,proto3" json:"service,omitempty"`
-	EndpointId      string   `protobuf:"bytes,15,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
-	EndpointAddress string   `protobuf:"bytes,16,opt,name=endpoint_address,json=endpointAddress,proto3" json:"endpoint_address,omitempty"`
-	ExpectStatus    []uint32 `protobuf:"varint,17,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"` // TARGET, http probes; empty = 200..399
+	Service         string            `protobuf:"bytes,14,opt,name=service,proto3" json:"service,omitempty"`
+	EndpointId      string            `protobuf:"bytes,15,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	EndpointAddress string            `protobuf:"bytes,16,opt,name=endpoint_address,json=endpointAddress,proto3" json:"endpoint_address,omitempty"`
+	ExpectStatus    []uint32          `protobuf:"varint,17,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"`                                   // TARGET, http probes; empty = 200..399
+	Variant         string            `protobuf:"bytes,18,opt,name=variant,proto3" json:"variant,omitempty"`                                                                         // of the endpoint
+	Labels          map[string]string `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the endpoint
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3255,6 +3265,20 @@ func (x *CheckTask) GetEndpointAddress() string {
 func (x *CheckTask) GetExpectStatus() []uint32 {
 	if x != nil {
 		return x.ExpectStatus
+	}
+	return nil
+}
+
+func (x *CheckTask) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *CheckTask) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
 	}
 	return nil
 }
@@ -5381,7 +5405,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bproxy_id\x18\x03 \x01(\tR\aproxyId\x12)\n" +
 	"\x10assignment_epoch\x18\x04 \x01(\x04R\x0fassignmentEpoch\x12)\n" +
 	"\x10snapshot_version\x18\x05 \x01(\x04R\x0fsnapshotVersion\"\x1a\n" +
-	"\x18AcknowledgeDrainResponse\"\xa5\x02\n" +
+	"\x18AcknowledgeDrainResponse\"\xbd\x02\n" +
 	"\x16RegisterCheckerRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12\x1f\n" +
@@ -5390,7 +5414,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06levels\x18\x03 \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levels\x12\"\n" +
 	"\rmax_in_flight\x18\x04 \x01(\rR\vmaxInFlight\x12<\n" +
 	"\x1asupported_protocol_version\x18\x05 \x01(\rR\x18supportedProtocolVersion\x124\n" +
-	"\x06probes\x18\x06 \x03(\v2\x1c.controlplane.v1.ProbePluginR\x06probes\";\n" +
+	"\x06probes\x18\x06 \x03(\v2\x1c.controlplane.v1.ProbePluginR\x06probes\x12\x16\n" +
+	"\x06alarms\x18\a \x03(\tR\x06alarms\";\n" +
 	"\vProbePlugin\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"h\n" +
@@ -5403,7 +5428,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
 	"instanceId\x123\n" +
 	"\x06levels\x18\x03 \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levels\x12\"\n" +
-	"\rmax_in_flight\x18\x04 \x01(\rR\vmaxInFlight\"\xa0\x05\n" +
+	"\rmax_in_flight\x18\x04 \x01(\rR\vmaxInFlight\"\xb5\x06\n" +
 	"\tCheckTask\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -5426,7 +5451,12 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vendpoint_id\x18\x0f \x01(\tR\n" +
 	"endpointId\x12)\n" +
 	"\x10endpoint_address\x18\x10 \x01(\tR\x0fendpointAddress\x12#\n" +
-	"\rexpect_status\x18\x11 \x03(\rR\fexpectStatus\"\x82\x01\n" +
+	"\rexpect_status\x18\x11 \x03(\rR\fexpectStatus\x12\x18\n" +
+	"\avariant\x18\x12 \x01(\tR\avariant\x12>\n" +
+	"\x06labels\x18\x13 \x03(\v2&.controlplane.v1.CheckTask.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +
 	"\x19ReportObservationsRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12F\n" +
@@ -5680,7 +5710,7 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 }
 
 var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -5755,138 +5785,140 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(*UpstreamAvailability)(nil),        // 70: controlplane.v1.UpstreamAvailability
 	(*SourceStatus)(nil),                // 71: controlplane.v1.SourceStatus
 	nil,                                 // 72: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 73: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 74: controlplane.v1.UpstreamAvailability.ByStateEntry
-	(*durationpb.Duration)(nil),         // 75: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 76: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 77: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 78: google.protobuf.Struct
+	nil,                                 // 73: controlplane.v1.CheckTask.LabelsEntry
+	nil,                                 // 74: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 75: controlplane.v1.UpstreamAvailability.ByStateEntry
+	(*durationpb.Duration)(nil),         // 76: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 77: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 78: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 79: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	75, // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	75, // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	75, // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	75, // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
-	17, // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	19, // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	76, // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	76, // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	20, // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	25, // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	27, // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	18, // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	75, // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	76, // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	76, // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	20, // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	25, // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	27, // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	26, // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	18, // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
-	21, // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	22, // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	77, // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
-	0,  // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	75, // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	23, // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
-	1,  // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	24, // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	75, // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
-	5,  // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	75, // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	75, // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
-	6,  // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	76, // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	76, // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
-	2,  // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	72, // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	76, // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	31, // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	34, // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	8,  // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
-	3,  // 41: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	7,  // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
-	4,  // 43: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	39, // 44: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
-	4,  // 45: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 46: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	25, // 47: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	27, // 48: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	76, // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	75, // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	78, // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	44, // 52: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
-	4,  // 53: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	9,  // 54: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
-	3,  // 55: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	76, // 56: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	46, // 57: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	22, // 58: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	78, // 59: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	75, // 60: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	58, // 61: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	25, // 62: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	10, // 63: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	76, // 64: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	11, // 65: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	62, // 66: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	76, // 67: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	12, // 68: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,  // 69: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	75, // 70: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	73, // 71: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	67, // 72: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	25, // 73: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	27, // 74: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	70, // 75: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	74, // 76: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	71, // 77: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	76, // 78: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	13, // 79: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	15, // 80: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	28, // 81: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	30, // 82: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	33, // 83: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	36, // 84: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	38, // 85: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	41, // 86: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	43, // 87: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	47, // 88: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	49, // 89: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	52, // 90: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	53, // 91: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	54, // 92: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	56, // 93: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	60, // 94: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	63, // 95: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	59, // 96: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	65, // 97: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	68, // 98: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	14, // 99: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	16, // 100: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	29, // 101: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	32, // 102: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	35, // 103: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	37, // 104: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	40, // 105: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	42, // 106: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	45, // 107: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	48, // 108: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	50, // 109: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	51, // 110: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	51, // 111: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	55, // 112: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	57, // 113: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	61, // 114: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	64, // 115: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	58, // 116: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	66, // 117: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	69, // 118: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	99, // [99:119] is the sub-list for method output_type
-	79, // [79:99] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	76,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	76,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	76,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	76,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	17,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
+	19,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	77,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	77,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	20,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	25,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	27,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	18,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
+	76,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	77,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	77,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	20,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	25,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	27,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	26,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	18,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
+	21,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	22,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	78,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
+	76,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	23,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
+	24,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	76,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	5,   // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
+	76,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	76,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	6,   // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	77,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	77,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	2,   // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
+	72,  // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	77,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	31,  // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	34,  // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	8,   // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	3,   // 41: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
+	7,   // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	4,   // 43: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
+	39,  // 44: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	4,   // 45: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
+	4,   // 46: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
+	25,  // 47: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	27,  // 48: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	77,  // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	76,  // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	79,  // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	73,  // 52: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
+	44,  // 53: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	4,   // 54: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
+	9,   // 55: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	3,   // 56: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
+	77,  // 57: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	46,  // 58: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	22,  // 59: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	79,  // 60: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	76,  // 61: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	58,  // 62: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	25,  // 63: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	10,  // 64: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	77,  // 65: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	11,  // 66: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	62,  // 67: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	77,  // 68: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	12,  // 69: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,   // 70: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	76,  // 71: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	74,  // 72: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	67,  // 73: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	25,  // 74: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	27,  // 75: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	70,  // 76: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	75,  // 77: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	71,  // 78: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	77,  // 79: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	13,  // 80: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	15,  // 81: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	28,  // 82: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	30,  // 83: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	33,  // 84: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	36,  // 85: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	38,  // 86: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	41,  // 87: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	43,  // 88: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	47,  // 89: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	49,  // 90: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	52,  // 91: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	53,  // 92: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	54,  // 93: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	56,  // 94: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	60,  // 95: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	63,  // 96: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	59,  // 97: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	65,  // 98: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	68,  // 99: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	14,  // 100: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	16,  // 101: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	29,  // 102: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	32,  // 103: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	35,  // 104: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	37,  // 105: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	40,  // 106: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	42,  // 107: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	45,  // 108: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	48,  // 109: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	50,  // 110: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	51,  // 111: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	51,  // 112: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	55,  // 113: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	57,  // 114: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	61,  // 115: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	64,  // 116: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	58,  // 117: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	66,  // 118: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	69,  // 119: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	100, // [100:120] is the sub-list for method output_type
+	80,  // [80:100] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -5904,7 +5936,7 @@ func file_controlplane_v1_controlplane_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   62,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

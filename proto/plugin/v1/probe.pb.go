@@ -34,8 +34,12 @@ type CheckRequest struct {
 	Url             string               `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`                                               // EGRESS, TARGET: the URL to fetch through the proxy
 	Timeout         *durationpb.Duration `protobuf:"bytes,7,opt,name=timeout,proto3" json:"timeout,omitempty"`                                       // a later success is rejected
 	ExpectStatus    []uint32             `protobuf:"varint,8,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"` // HTTP statuses that count as success; empty = 200 to 399
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Of the endpoint. Empty for a proxy, and from hosts and checkers up to 0.2.0.
+	Service       string            `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
+	Variant       string            `protobuf:"bytes,10,opt,name=variant,proto3" json:"variant,omitempty"`
+	Labels        map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckRequest) Reset() {
@@ -120,6 +124,27 @@ func (x *CheckRequest) GetTimeout() *durationpb.Duration {
 func (x *CheckRequest) GetExpectStatus() []uint32 {
 	if x != nil {
 		return x.ExpectStatus
+	}
+	return nil
+}
+
+func (x *CheckRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *CheckRequest) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *CheckRequest) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
 	}
 	return nil
 }
@@ -212,7 +237,7 @@ var File_plugin_v1_probe_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\n" +
-	"\x15plugin/v1/probe.proto\x12\tplugin.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\"\xe4\x02\n" +
+	"\x15plugin/v1/probe.proto\x12\tplugin.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\"\x90\x04\n" +
 	"\fCheckRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12,\n" +
@@ -224,7 +249,14 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\x05level\x18\x05 \x01(\x0e2\x1b.controlplane.v1.CheckLevelR\x05level\x12\x10\n" +
 	"\x03url\x18\x06 \x01(\tR\x03url\x123\n" +
 	"\atimeout\x18\a \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12#\n" +
-	"\rexpect_status\x18\b \x03(\rR\fexpectStatus\"\x8f\x02\n" +
+	"\rexpect_status\x18\b \x03(\rR\fexpectStatus\x12\x18\n" +
+	"\aservice\x18\t \x01(\tR\aservice\x12\x18\n" +
+	"\avariant\x18\n" +
+	" \x01(\tR\avariant\x12;\n" +
+	"\x06labels\x18\v \x03(\v2#.plugin.v1.CheckRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8f\x02\n" +
 	"\n" +
 	"CheckReply\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x123\n" +
@@ -252,32 +284,34 @@ func file_plugin_v1_probe_proto_rawDescGZIP() []byte {
 	return file_plugin_v1_probe_proto_rawDescData
 }
 
-var file_plugin_v1_probe_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_plugin_v1_probe_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_plugin_v1_probe_proto_goTypes = []any{
 	(*CheckRequest)(nil),             // 0: plugin.v1.CheckRequest
 	(*CheckReply)(nil),               // 1: plugin.v1.CheckReply
-	(*v1.Proxy)(nil),                 // 2: controlplane.v1.Proxy
-	(*v1.Credential)(nil),            // 3: controlplane.v1.Credential
-	(v1.CheckLevel)(0),               // 4: controlplane.v1.CheckLevel
-	(*durationpb.Duration)(nil),      // 5: google.protobuf.Duration
-	(v1.HealthObservation_Result)(0), // 6: controlplane.v1.HealthObservation.Result
-	(v1.ErrorClass)(0),               // 7: controlplane.v1.ErrorClass
+	nil,                              // 2: plugin.v1.CheckRequest.LabelsEntry
+	(*v1.Proxy)(nil),                 // 3: controlplane.v1.Proxy
+	(*v1.Credential)(nil),            // 4: controlplane.v1.Credential
+	(v1.CheckLevel)(0),               // 5: controlplane.v1.CheckLevel
+	(*durationpb.Duration)(nil),      // 6: google.protobuf.Duration
+	(v1.HealthObservation_Result)(0), // 7: controlplane.v1.HealthObservation.Result
+	(v1.ErrorClass)(0),               // 8: controlplane.v1.ErrorClass
 }
 var file_plugin_v1_probe_proto_depIdxs = []int32{
-	2, // 0: plugin.v1.CheckRequest.proxy:type_name -> controlplane.v1.Proxy
-	3, // 1: plugin.v1.CheckRequest.credential:type_name -> controlplane.v1.Credential
-	4, // 2: plugin.v1.CheckRequest.level:type_name -> controlplane.v1.CheckLevel
-	5, // 3: plugin.v1.CheckRequest.timeout:type_name -> google.protobuf.Duration
-	6, // 4: plugin.v1.CheckReply.result:type_name -> controlplane.v1.HealthObservation.Result
-	5, // 5: plugin.v1.CheckReply.latency:type_name -> google.protobuf.Duration
-	7, // 6: plugin.v1.CheckReply.error_class:type_name -> controlplane.v1.ErrorClass
-	0, // 7: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
-	1, // 8: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	3, // 0: plugin.v1.CheckRequest.proxy:type_name -> controlplane.v1.Proxy
+	4, // 1: plugin.v1.CheckRequest.credential:type_name -> controlplane.v1.Credential
+	5, // 2: plugin.v1.CheckRequest.level:type_name -> controlplane.v1.CheckLevel
+	6, // 3: plugin.v1.CheckRequest.timeout:type_name -> google.protobuf.Duration
+	2, // 4: plugin.v1.CheckRequest.labels:type_name -> plugin.v1.CheckRequest.LabelsEntry
+	7, // 5: plugin.v1.CheckReply.result:type_name -> controlplane.v1.HealthObservation.Result
+	6, // 6: plugin.v1.CheckReply.latency:type_name -> google.protobuf.Duration
+	8, // 7: plugin.v1.CheckReply.error_class:type_name -> controlplane.v1.ErrorClass
+	0, // 8: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
+	1, // 9: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_probe_proto_init() }
@@ -291,7 +325,7 @@ func file_plugin_v1_probe_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_plugin_v1_probe_proto_rawDesc), len(file_plugin_v1_probe_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

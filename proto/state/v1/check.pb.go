@@ -31,9 +31,11 @@ type Check struct {
 	Scope string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
 	Id    string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// What is checked. Another one is judged anew.
-	Address      string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
-	RegisteredMs int64  `protobuf:"varint,5,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"` // of the target's registration
-	Asked        []byte `protobuf:"bytes,6,opt,name=asked,proto3" json:"asked,omitempty"`                                    // digest of the probe and its configuration
+	Address      string            `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	RegisteredMs int64             `protobuf:"varint,5,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`                                           // of the target's registration
+	Asked        []byte            `protobuf:"bytes,6,opt,name=asked,proto3" json:"asked,omitempty"`                                                                              // digest of the probe and its configuration
+	Variant      string            `protobuf:"bytes,28,opt,name=variant,proto3" json:"variant,omitempty"`                                                                         // of an endpoint
+	Labels       map[string]string `protobuf:"bytes,29,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of an endpoint
 	// The task.
 	DueMs         int64    `protobuf:"varint,7,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
 	Generation    uint64   `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                            // of claims
@@ -129,6 +131,20 @@ func (x *Check) GetRegisteredMs() int64 {
 func (x *Check) GetAsked() []byte {
 	if x != nil {
 		return x.Asked
+	}
+	return nil
+}
+
+func (x *Check) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *Check) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
 	}
 	return nil
 }
@@ -798,6 +814,7 @@ type Checker struct {
 	InstanceId    string          `protobuf:"bytes,5,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // the process; another one of the same id takes its place
 	Window        uint32          `protobuf:"varint,6,opt,name=window,proto3" json:"window,omitempty"`                          // tasks that it may hold
 	Levels        []v1.CheckLevel `protobuf:"varint,7,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
+	Alarm         string          `protobuf:"bytes,8,opt,name=alarm,proto3" json:"alarm,omitempty"` // problems with its plugins
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -881,18 +898,27 @@ func (x *Checker) GetLevels() []v1.CheckLevel {
 	return nil
 }
 
+func (x *Checker) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
 var File_state_v1_check_proto protoreflect.FileDescriptor
 
 const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xf2\x05\n" +
+	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xfc\x06\n" +
 	"\x05Check\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12#\n" +
 	"\rregistered_ms\x18\x05 \x01(\x03R\fregisteredMs\x12\x14\n" +
-	"\x05asked\x18\x06 \x01(\fR\x05asked\x12\x15\n" +
+	"\x05asked\x18\x06 \x01(\fR\x05asked\x12\x18\n" +
+	"\avariant\x18\x1c \x01(\tR\avariant\x123\n" +
+	"\x06labels\x18\x1d \x03(\v2\x1b.state.v1.Check.LabelsEntryR\x06labels\x12\x15\n" +
 	"\x06due_ms\x18\a \x01(\x03R\x05dueMs\x12\x1e\n" +
 	"\n" +
 	"generation\x18\b \x01(\x04R\n" +
@@ -917,7 +943,10 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x06capped\x18\x18 \x01(\bR\x06capped\x12\x10\n" +
 	"\x03cap\x18\x19 \x01(\tR\x03cap\x12-\n" +
 	"\x06health\x18\x0f \x01(\v2\x15.state.v1.CheckHealthR\x06health\x12'\n" +
-	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\"\xed\x01\n" +
+	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xed\x01\n" +
 	"\vCheckHealth\x12/\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12\x1c\n" +
@@ -966,7 +995,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x10ejected_until_ms\x18\x06 \x01(\x03R\x0eejectedUntilMs\":\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\xe3\x01\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\"\xf9\x01\n" +
 	"\aChecker\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06probes\x18\x02 \x03(\tR\x06probes\x12\x1d\n" +
@@ -976,7 +1005,8 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\vinstance_id\x18\x05 \x01(\tR\n" +
 	"instanceId\x12\x16\n" +
 	"\x06window\x18\x06 \x01(\rR\x06window\x123\n" +
-	"\x06levels\x18\a \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levelsB\x94\x01\n" +
+	"\x06levels\x18\a \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levels\x12\x14\n" +
+	"\x05alarm\x18\b \x01(\tR\x05alarmB\x94\x01\n" +
 	"\fcom.state.v1B\n" +
 	"CheckProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
@@ -992,7 +1022,7 @@ func file_state_v1_check_proto_rawDescGZIP() []byte {
 	return file_state_v1_check_proto_rawDescData
 }
 
-var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_state_v1_check_proto_goTypes = []any{
 	(*Check)(nil),                    // 0: state.v1.Check
 	(*CheckHealth)(nil),              // 1: state.v1.CheckHealth
@@ -1003,28 +1033,30 @@ var file_state_v1_check_proto_goTypes = []any{
 	(*ProxyHealth)(nil),              // 6: state.v1.ProxyHealth
 	(*DeniedTarget)(nil),             // 7: state.v1.DeniedTarget
 	(*Checker)(nil),                  // 8: state.v1.Checker
-	nil,                              // 9: state.v1.CheckGroup.LanesEntry
-	(v1.CheckLevel)(0),               // 10: controlplane.v1.CheckLevel
-	(v1.Health)(0),                   // 11: controlplane.v1.Health
-	(v1.HealthObservation_Result)(0), // 12: controlplane.v1.HealthObservation.Result
-	(v1.ErrorClass)(0),               // 13: controlplane.v1.ErrorClass
+	nil,                              // 9: state.v1.Check.LabelsEntry
+	nil,                              // 10: state.v1.CheckGroup.LanesEntry
+	(v1.CheckLevel)(0),               // 11: controlplane.v1.CheckLevel
+	(v1.Health)(0),                   // 12: controlplane.v1.Health
+	(v1.HealthObservation_Result)(0), // 13: controlplane.v1.HealthObservation.Result
+	(v1.ErrorClass)(0),               // 14: controlplane.v1.ErrorClass
 }
 var file_state_v1_check_proto_depIdxs = []int32{
-	10, // 0: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
-	1,  // 1: state.v1.Check.health:type_name -> state.v1.CheckHealth
-	2,  // 2: state.v1.Check.seen:type_name -> state.v1.CheckSeen
-	11, // 3: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
-	12, // 4: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
-	13, // 5: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
-	9,  // 6: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
-	7,  // 7: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
-	10, // 8: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 9: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	9,  // 0: state.v1.Check.labels:type_name -> state.v1.Check.LabelsEntry
+	11, // 1: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
+	1,  // 2: state.v1.Check.health:type_name -> state.v1.CheckHealth
+	2,  // 3: state.v1.Check.seen:type_name -> state.v1.CheckSeen
+	12, // 4: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
+	13, // 5: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
+	14, // 6: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
+	10, // 7: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
+	7,  // 8: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
+	11, // 9: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
+	4,  // 10: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_check_proto_init() }
@@ -1038,7 +1070,7 @@ func file_state_v1_check_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_check_proto_rawDesc), len(file_state_v1_check_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

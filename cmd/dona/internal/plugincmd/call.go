@@ -35,7 +35,7 @@ func callCommand(a *cliapp.App) *cobra.Command {
 		check:    &pluginv1.CheckRequest{Level: controlplanev1.CheckLevel_CHECK_LEVEL_BASIC},
 	}
 	var config, dir string
-	var env []string
+	var env, labels []string
 	cmd := &cobra.Command{
 		Use:   "call PLUGIN",
 		Short: "Run one evaluation or check and print the reply",
@@ -60,6 +60,14 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 			timeout := min(a.Timeout, limits.MaxQueryTimeoutMS*time.Millisecond)
 			q.NoMaxValue, q.HasMinValue, q.TimeoutMs = !cmd.Flags().Changed("max"), cmd.Flags().Changed("min"), uint32(timeout.Milliseconds())
 			c.plugin, c.check.Timeout, c.evaluate.StepStartedAt = args[0], durationpb.New(timeout), timestamppb.New(time.Now().Add(-5*time.Minute))
+			c.check.Service, c.check.Labels = c.evaluate.Service, map[string]string{}
+			for _, label := range labels {
+				key, value, ok := strings.Cut(label, "=")
+				if !ok || limits.Label(key, value) != nil {
+					return cliapp.Usagef("--label must be KEY=VALUE of at most %d and %d bytes, got %s", limits.LabelKeyLen, limits.LabelValueLen, limits.Quote(label))
+				}
+				c.check.Labels[key] = value
+			}
 			reply, log, err := callPlugin(cmd.Context(), c)
 			for _, line := range log {
 				fmt.Fprintln(a.Stderr, render.Clean(line))
@@ -78,6 +86,8 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 	fl.StringVar(&config, "config", "", "plugin configuration: JSON or @FILE")
 	fl.StringArrayVar(&env, "env", nil, "NAME=VALUE, or NAME to pass on a variable; repeatable")
 	fl.StringVar(&c.check.EndpointAddress, "address", "", "HOST:PORT that a probe checks")
+	fl.StringVar(&c.check.Variant, "variant", "v1", "variant of the endpoint that a probe checks")
+	fl.StringArrayVar(&labels, "label", nil, "KEY=VALUE label of that endpoint; repeatable")
 	fl.StringVar(&q.Name, "name", "trial", "name of the analysis check")
 	fl.StringVar(&q.Query, "query", "", "query for an analysis")
 	fl.StringVar(&q.PrometheusUrl, "prometheus", "", "base URL for --query")

@@ -243,9 +243,13 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	probes := s.config.Prober.Probes()
+	var alarms []string
+	if p, ok := s.config.Prober.(interface{ Alarms() []string }); ok {
+		alarms = p.Alarms()
+	}
 	resp, err := api.RegisterChecker(limited, &controlplanev1.RegisterCheckerRequest{
 		CheckerId: s.config.CheckerID, InstanceId: s.config.InstanceID, Levels: s.config.Levels, MaxInFlight: uint32(s.config.MaxInFlight),
-		SupportedProtocolVersion: protocol, Probes: probes,
+		SupportedProtocolVersion: protocol, Probes: probes, Alarms: alarms,
 	})
 	if ctx.Err() == nil {
 		s.link.heard(err)
@@ -327,7 +331,7 @@ func (s *Session) check(ctx context.Context, t *controlplanev1.CheckTask) *contr
 		o.Attempts++
 		seen, err := s.config.Prober.Check(ctx, name, t.ProbeConfig, &pluginv1.CheckRequest{
 			Proxy: t.Proxy, EndpointAddress: t.EndpointAddress, Credential: t.Credential, Level: t.Level, Url: t.Url,
-			Timeout: durationpb.New(timeout), ExpectStatus: t.ExpectStatus,
+			Timeout: durationpb.New(timeout), ExpectStatus: t.ExpectStatus, Service: t.Service, Variant: t.Variant, Labels: t.Labels,
 		})
 		o.Result, o.ErrorClass, o.Detail, o.Status = seen.Result, seen.ErrorClass, seen.Detail, seen.Status
 		o.LatencyMs, o.EgressIp = uint32(seen.Latency.Milliseconds()), ""
