@@ -29,28 +29,77 @@ func (s *supervisor) look() sight {
 	return sightOf(file)
 }
 
-// follow looks at the files of plugins in use until the host stops.
+// follow polls the files and pins of plugins until the host stops.
 func (h *Host) follow() {
 	tick := time.NewTicker(followEvery)
 	defer tick.Stop()
 	for {
+		h.adoptPinned()
+		for _, s := range h.all() {
+			s.mu.Lock()
+			fromFile, wanted := s.origin == SourceFile && !s.gone, s.wanted
+			s.mu.Unlock()
+			if fromFile && wanted {
+				s.follow()
+			} else if fromFile {
+				s.followUnused()
+			}
+			s.retrySwitch()
+		}
 		select {
 		case <-tick.C:
 		case <-h.ctx.Done():
 			return
 		}
-		for _, s := range h.all() {
-			if s.fromFile() {
-				s.follow()
-			}
+	}
+}
+
+// adoptPinned adds newly pinned plugins, so that a pin is recorded before the next replaces it.
+func (h *Host) adoptPinned() {
+	if _, versioned := h.options.Catalog.(versionedCatalog); !versioned {
+		return
+	}
+	for _, id := range h.options.Catalog.List(h.ctx, nil) {
+		if _, known := h.known(id); !known && id.Kind != KindUnknown {
+			h.add(h.fromCatalog(id))
+			h.notices.notify()
 		}
 	}
 }
 
-func (s *supervisor) fromFile() bool {
+// followUnused records the first pin of an unused plugin. It starts the plugin when the pin
+// changes, so that a bad version is reported now instead of at its first use.
+func (s *supervisor) followUnused() {
+	file, err := s.host.options.Catalog.Look(s.id)
+	switch _, accepted := s.host.accepted.get(s.id); {
+	case errors.Is(err, ErrNotInstalled), err == nil && accepted == "":
+		s.host.accepted.set(s.id, file)
+	case err == nil && file.Version != "" && file.Digest != accepted:
+		s.want()
+	}
+}
+
+// retrySwitch repeats a failed reload when it is due. The cause may have been temporary,
+// or the rejected configuration may have changed.
+func (s *supervisor) retrySwitch() {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.origin == SourceFile && s.wanted && !s.gone
+	due := s.current != nil && !s.following && !s.unfound && !s.failed.retry.IsZero() && time.Now().After(s.failed.retry)
+	pinned := sightOf(s.file)
+	s.mu.Unlock()
+	if due {
+		s.reloadFor(pinned)
+	}
+}
+
+// uninstall stops a plugin that was removed.
+func (s *supervisor) uninstall() {
+	s.logger.Info("plugin was removed; stopping it")
+	s.host.forget(s, true)
+	s.host.accepted.set(s.id, File{})
+	if _, configured := (*s.host.settings.Load())[s.id]; configured {
+		s.host.add(s.host.fromCatalog(s.id))
+	}
+	s.host.notices.notify()
 }
 
 // follow looks at the plugin's file, and begins a reload when it has changed since
@@ -64,7 +113,12 @@ func (s *supervisor) follow() {
 	serving := s.current != nil
 	changed := s.unfound || now != sightOf(s.file)
 	if serving && now == sightOf(s.current.file) {
-		changed = false // what failed in between is not there any more
+		reverted := s.failed.cause != "" && s.failed.digest != now.digest
+		changed = reverted && !s.current.hasSettings(s.processConfig())
+		if h := s.current.health.Load(); reverted && !changed {
+			s.file, s.failed, s.unfound = s.current.file, failedSwitch{}, false
+			s.setLocked(h.state(), h.reason)
+		}
 	}
 	ran := s.starts > 0
 	busy := s.following || s.state == StateStarting || s.state == StateDraining
@@ -77,12 +131,7 @@ func (s *supervisor) follow() {
 			s.reloadFor(now)
 		}
 	case now.removed && ran:
-		s.logger.Info("plugin was removed; stopping it")
-		s.host.forget(s, true)
-		if _, configured := (*s.host.settings.Load())[s.id]; configured {
-			s.host.add(s.host.fromCatalog(s.id))
-		}
-		s.host.notices.notify()
+		s.uninstall()
 	case serving:
 		s.remark("will be rejected at its next start: " + now.refusal)
 	default:
@@ -118,7 +167,7 @@ func (s *supervisor) reloadFor(now sight) {
 	s.mu.Lock()
 	s.following = true
 	s.mu.Unlock()
-	s.logger.Info("plugin file or pin changed; reloading", "file", now.path, "digest", now.digest)
+	s.logger.Info("reloading the plugin", "file", now.path, "digest", now.digest)
 	s.host.background.Go(func() {
 		_ = s.host.Reload(s.host.ctx, s.id.Kind, s.id.Name) // the loop has logged why it failed
 		s.mu.Lock()

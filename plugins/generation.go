@@ -75,6 +75,8 @@ type generation struct {
 	output  *output
 	born    time.Time
 
+	heldBack error // why this version was started instead of the pinned one
+
 	description *description
 	instances   *instances
 	slots       *slots

@@ -43,6 +43,7 @@ type Host struct {
 	protocols []int
 	events    *events
 	notices   notices
+	accepted  *acceptedPins
 
 	mu      sync.RWMutex // of plugins and looked; and no loop is begun after cancel
 	plugins map[ID]*supervisor
@@ -90,7 +91,8 @@ func New(o Options) (*Host, error) {
 	}
 	h := &Host{
 		options: o, digest: digest, metrics: m, protocols: spoken(), plugins: make(map[ID]*supervisor),
-		budget: budget{most: o.Limits.RestartBudget, window: o.Limits.BudgetWindow},
+		budget:   budget{most: o.Limits.RestartBudget, window: o.Limits.BudgetWindow},
+		accepted: loadAcceptedPins(o.StateFile, o.Logger),
 	}
 	h.settings.Store(&o.Plugins)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -109,6 +111,7 @@ func New(o Options) (*Host, error) {
 		}
 		file := File{Path: o.Exe, Args: []string{builtinArg, id.String()}, Digest: digest, Source: SourceBuiltin}
 		h.plugins[id] = newSupervisor(h, id, file, func() (File, error) { return file, nil })
+		h.plugins[id].builtinSchema = sync.OnceValue(func() *schema.Schema { return schemaOf(p) })
 	}
 	h.adopt(listed)
 	return h, nil

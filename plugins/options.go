@@ -1,6 +1,7 @@
 package plugins
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -42,6 +43,14 @@ type Options struct {
 	// built-ins and files of their names. For development only: nothing is known of
 	// what answers there.
 	Attached map[ID]string
+
+	// InUse lists the configurations that a new version must accept before it replaces
+	// another. Each ID describes the use, as in "policy of service checkout". An error
+	// postpones the switch. Default: there are none.
+	InUse func(context.Context, ID) ([]Instance, error)
+	// StateFile keeps the last accepted pin of each plugin, which runs if a newer pin
+	// fails. Default: they are forgotten at a restart.
+	StateFile string
 
 	Backoff Backoff
 	Limits  Limits
@@ -92,7 +101,7 @@ type Limits struct {
 	Describe      time.Duration // default 2 s
 	Configure     time.Duration // default 5 s
 	FirstHealth   time.Duration // default 5 s
-	DrainReload   time.Duration // default 30 s
+	DrainReload   time.Duration // default 30 s, after the last call of a replaced process
 	DrainStop     time.Duration // default 1 s, at host stop
 	Kill          time.Duration // default 2 s: from asking to SIGKILL
 	QuarantineAt  int           // default 5 exits
@@ -108,11 +117,13 @@ type Limits struct {
 
 // Deadlines of the kinds. That of a probe is the most one may have: each call
 // brings its own, the timeout of its check and a second for the answer. CallWithin
-// can extend the others up to CheckDeadline.
+// can extend that of a strategy up to CheckDeadline, and that of an analysis to 31 minutes.
 const (
 	CompileDeadline  = 250 * time.Millisecond
 	EvaluateDeadline = 5 * time.Second
 	CheckDeadline    = 61 * time.Second
+
+	maxAnalysisDeadline = 31 * time.Minute // the longest timeout, and time to report it
 )
 
 func kindDeadline(k Kind) time.Duration {
@@ -220,8 +231,8 @@ func (c PluginConfig) check(id ID, known bool) error {
 	switch {
 	case !known:
 		return fmt.Errorf("plugins.%s.%s: no such plugin", id.Kind, id.Name)
-	case c.Deadline < 0 || c.Deadline > time.Minute:
-		return fmt.Errorf("plugins.%s.%s.deadline is %v: must be between 0 (default) and 1m", id.Kind, id.Name, c.Deadline)
+	case c.Deadline < 0 || c.Deadline > 30*time.Minute:
+		return fmt.Errorf("plugins.%s.%s.deadline is %v: must be between 0 (default) and 30m", id.Kind, id.Name, c.Deadline)
 	case c.AddressSpace > 0 && c.AddressSpace < MinAddressSpace:
 		return fmt.Errorf("plugins.%s.%s.maxAddressSpaceMiB is %d: must be 0 (unlimited) or at least %d, which the Go runtime requires", id.Kind, id.Name, c.AddressSpace>>20, MinAddressSpace>>20)
 	case c.MaxConcurrency < 0 || c.MaxConcurrency > wire.MaxConcurrency:

@@ -51,7 +51,7 @@ func (s *supervisor) prove(ctx context.Context, old *generation) <-chan proven {
 	s.mu.Unlock()
 	done := make(chan proven, 1)
 	s.host.background.Go(func() {
-		g, err := s.launch(ctx)
+		g, err := s.launch(ctx, old)
 		done <- proven{g, err}
 	})
 	return done
@@ -74,15 +74,24 @@ func (s *supervisor) reload(old *generation, p proven) error {
 	}
 	s.publish(p.generation)
 	s.host.events.emit(s.event(EventReload, p.generation, fmt.Sprintf("generation %d replaced %d", p.generation.number, old.number)))
+	if err := p.generation.heldBack; err != nil {
+		return fmt.Errorf("reload plugin %s: %w", s.id, err)
+	}
 	return nil
 }
 
-// retire lets a replaced generation finish its calls, and ends it.
-func (s *supervisor) retire(old *generation) {
+// retire stops a replaced generation after its last call, which may take up to
+// maxAnalysisDeadline, or when ctx ends.
+func (s *supervisor) retire(ctx context.Context, old *generation) {
 	s.host.background.Go(func() {
+		old.close()
+		select {
+		case <-old.idle:
+		case <-ctx.Done():
+		}
 		drain, cancel := context.WithTimeout(context.Background(), old.limits.DrainReload)
 		defer cancel()
-		cut := context.AfterFunc(s.host.ctx, func() { time.AfterFunc(old.limits.DrainStop, cancel) })
+		cut := context.AfterFunc(ctx, func() { time.AfterFunc(old.limits.DrainStop, cancel) })
 		defer cut()
 		old.stop(drain)
 	})

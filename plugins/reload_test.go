@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -102,13 +103,28 @@ func TestBadVersionLeavesTheOldOneServing(t *testing.T) {
 	s.must("upgraded", "")
 }
 
-// What was begun before a reload is finished by the process that began it.
+func TestAnalysisMayTakeHalfAnHour(t *testing.T) {
+	h := startHost(t, newOptions(t))
+	await(t, h, plugins.KindAnalysis, "acts")
+	in := plugins.InstanceFor("long", request(t, "").GetQuery().GetConfig())
+	_, err := h.CallWithin(t.Context(), 30*time.Minute+time.Second, actsID, in, "Evaluate", func(ctx context.Context, _ grpc.ClientConnInterface) error {
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) < 25*time.Minute {
+			return fmt.Errorf("the deadline is in %v", time.Until(deadline))
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// The replaced process finishes its calls, even those that outlast DrainReload.
 func TestReloadFinishesALongCall(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	beside(t)
-	s := play(t, cast{"upgraded": "sdk"}, nil)
+	s := play(t, cast{"upgraded": "sdk"}, func(o *plugins.Options) { o.Limits.DrainReload, o.Limits.Kill = time.Millisecond, time.Millisecond })
 	s.ready("upgraded")
 	first := s.state("upgraded")
 	long := make(chan string, 1)

@@ -1,6 +1,7 @@
 package plugins
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/plugins/runner"
+	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/plugin/schema"
 )
 
@@ -141,21 +143,27 @@ func (c PluginConfig) resolve(s *schema.Schema, config *structpb.Struct) (_ *str
 
 var allSecret, _ = schema.Compile(`{"writeOnly":true}`)
 
+// schemaOf returns the schema of a built-in without starting it, or nil if it is invalid.
+func schemaOf(p *plugin.Plugin) (s *schema.Schema) {
+	if text, err := p.ConfigSchema(); err == nil {
+		s, _ = schema.Compile(text)
+	}
+	return s
+}
+
 // Redact returns a configuration for display, without the literal values of its
 // writeOnly fields. If the plugin's schema is not known here, every string is masked.
 func (h *Host) Redact(id ID, config *structpb.Struct) *structpb.Struct {
-	known := allSecret
-	if s, ok := h.known(id); ok {
+	var known *schema.Schema
+	if s, ok := h.known(id); ok && config != nil {
 		s.mu.Lock()
-		last := s.schema
+		known = s.schema
 		s.mu.Unlock()
-		if last != nil {
-			known = last
-		} else if s.origin == SourceBuiltin {
-			return config // the host's built-ins accept no secrets from requests
+		if known == nil && s.builtinSchema != nil {
+			known = s.builtinSchema()
 		}
 	}
-	return known.MapSecrets(config, func(_, value string) string {
+	return cmp.Or(known, allSecret).MapSecrets(config, func(_, value string) string {
 		if strings.HasPrefix(value, SecretPrefix) {
 			return value
 		}

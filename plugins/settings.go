@@ -13,6 +13,9 @@ import (
 // CommandDirEnv tells the exec built-ins where the plugin directory is.
 const CommandDirEnv = "DONA_PLUGIN_DIR"
 
+// ManagedDirEnv tells the exec built-ins where the commands of the cluster are.
+const ManagedDirEnv = "DONA_PLUGIN_MANAGED_DIR"
+
 // Reconfigure replaces [Options.Plugins] and returns the plugins whose settings changed.
 // A running process keeps its environment until it is reloaded. After an error, the
 // previous settings remain in force.
@@ -72,6 +75,10 @@ func (s *supervisor) processConfig() PluginConfig {
 	if dir, ok := s.host.options.Catalog.(interface{ Path() string }); ok && s.origin == SourceBuiltin && s.id.Name == "exec" {
 		env[CommandDirEnv] = dir.Path()
 		c.ReadPaths = append(c.ReadPaths, dir.Path())
+		if m, ok := dir.(interface{ ManagedPath() string }); ok && m.ManagedPath() != "" {
+			env[ManagedDirEnv] = m.ManagedPath()
+			c.ReadPaths = append(c.ReadPaths, m.ManagedPath())
+		}
 	}
 	return c
 }

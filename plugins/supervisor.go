@@ -50,6 +50,8 @@ type supervisor struct {
 
 	journal *journal // what logger logs
 
+	builtinSchema func() *schema.Schema // nil unless it is a built-in
+
 	wake    chan struct{} // somebody wants it, or reset it
 	reloads chan chan error
 	asked   chan error // the reload that the next start answers; the loop's own
@@ -75,6 +77,7 @@ type supervisor struct {
 	exits     uint64
 	ends      []time.Time // exits within the window
 	failures  failures
+	failed    failedSwitch
 	refreshed time.Time // of the last reload for missed deadlines
 }
 
@@ -117,7 +120,11 @@ func (s *supervisor) poke() {
 
 func (s *supervisor) deadline(requested time.Duration) time.Duration {
 	d := max(kindDeadline(s.id.Kind), s.host.options.Limits.minDeadline)
-	d = max(d, min(requested, CheckDeadline))
+	if s.id.Kind == KindAnalysis {
+		d = max(d, min(requested, maxAnalysisDeadline))
+	} else {
+		d = max(d, min(requested, CheckDeadline))
+	}
 	if c := s.config().Deadline; c > 0 {
 		d = min(d, c)
 	}
@@ -172,7 +179,7 @@ func (s *supervisor) run(ctx context.Context) {
 		s.reset = false // the start that comes is what it asked for
 		s.setLocked(StateStarting, "")
 		s.mu.Unlock()
-		g, err := s.launch(ctx)
+		g, err := s.launch(ctx, nil)
 		if ctx.Err() != nil {
 			if g != nil {
 				g.discard()
@@ -183,7 +190,7 @@ func (s *supervisor) run(ctx context.Context) {
 			s.publish(g)
 			if s.asked != nil {
 				s.host.events.emit(s.event(EventReload, g, fmt.Sprintf("generation %d started", g.number)))
-				s.answer(nil)
+				s.answer(g.heldBack)
 			}
 			err = s.serve(ctx, g)
 		}
@@ -223,30 +230,15 @@ func (s *supervisor) awaitWanted(ctx context.Context) bool {
 	}
 }
 
-// launch starts the next generation; it is not published yet.
-func (s *supervisor) launch(ctx context.Context) (*generation, error) {
-	file, err := s.find()
+// start starts a process of file, and counts the attempt.
+func (s *supervisor) start(ctx context.Context, file File) (*generation, error) {
+	l := s.launchOf(file)
 	s.mu.Lock()
-	s.unfound = err != nil
-	s.mu.Unlock()
-	if err != nil {
-		return nil, permanent("%w", err)
-	}
-	s.mu.Lock()
-	s.file = file
 	s.number++
 	s.starts++
-	l := launch{
-		id: s.id, number: s.number, file: file, config: s.processConfig(),
-		limits: s.host.options.Limits, version: s.host.options.HostVersion,
-		dir: s.host.nextDir(), exe: s.host.options.Exe, protocols: s.host.protocols, carry: s.carry, logger: s.logger,
-		meter:   s.host.metrics.callMeter(s.id),
-		started: s.host.watch, ended: s.host.unwatch,
-		dropped: func(n int) {
-			s.host.metrics.lines.WithLabelValues(string(s.id.Kind), s.id.Name).Add(float64(n))
-		},
-	}
+	l.number, l.carry = s.number, s.carry
 	s.mu.Unlock()
+	l.meter = s.host.metrics.callMeter(s.id)
 	s.host.metrics.starts.WithLabelValues(string(s.id.Kind), s.id.Name).Inc()
 	if s.config().Restricted && restrict.LandlockVersion() == 0 {
 		s.logger.Warn("Landlock is unavailable; the restricted plugin has the same file access as the host's user")
@@ -254,14 +246,32 @@ func (s *supervisor) launch(ctx context.Context) (*generation, error) {
 	return start(ctx, l)
 }
 
+func (s *supervisor) launchOf(file File) launch {
+	return launch{
+		id: s.id, file: file, config: s.processConfig(),
+		limits: s.host.options.Limits, version: s.host.options.HostVersion,
+		dir: s.host.nextDir(), exe: s.host.options.Exe, protocols: s.host.protocols, logger: s.logger,
+		started: s.host.watch, ended: s.host.unwatch,
+		dropped: func(n int) {
+			s.host.metrics.lines.WithLabelValues(string(s.id.Kind), s.id.Name).Add(float64(n))
+		},
+	}
+}
+
 // publish makes a proven generation the one that takes calls.
 func (s *supervisor) publish(g *generation) {
+	if s.origin == SourceFile {
+		s.host.accepted.set(s.id, g.file)
+	}
 	s.mu.Lock()
 	s.current, s.reset = g, false
 	s.version = g.description.version
 	s.schema = g.schema()
 	s.abilities = g.description.abilities
-	h := g.health.Load()
+	h := *g.health.Load()
+	if g.heldBack != nil {
+		h.reason = clip(g.heldBack.Error(), 512)
+	}
 	s.setLocked(h.state(), h.reason)
 	s.mu.Unlock()
 	s.host.notices.notify()
@@ -310,8 +320,8 @@ func (s *supervisor) serve(ctx context.Context, g *generation) error {
 			continue
 		case p := <-next:
 			err := s.reload(g, p)
-			if err == nil {
-				s.retire(g)
+			if p.err == nil {
+				s.retire(ctx, g)
 				g = p.generation
 			}
 			answer <- err
@@ -328,9 +338,8 @@ func (s *supervisor) serve(ctx context.Context, g *generation) error {
 		// The next process is on its way: it takes over, or this end is one more.
 		s.set(StateStarting, ended.Error())
 		p := <-next
-		err := s.reload(g, p)
-		answer <- err
-		if err != nil {
+		answer <- s.reload(g, p)
+		if p.err != nil {
 			return ended
 		}
 		s.count(time.Now())

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -31,12 +32,19 @@ type probes struct {
 	mu      sync.Mutex
 	ready   []*controlplanev1.ProbePlugin
 	changed chan struct{} // one slot
+
+	started        time.Time
+	uses           map[string]use      // by service or upstream
+	early          map[plugins.ID]bool // see inUse
+	invalidSecrets []string
+	alarms         []string // as last announced
 }
 
 var _ session.Prober = (*probes)(nil)
 
 func newProbes(h *plugins.Host) *probes {
-	return &probes{facade: probe.New(h), host: h, changed: make(chan struct{}, 1)}
+	return &probes{facade: probe.New(h), host: h, changed: make(chan struct{}, 1),
+		started: time.Now(), uses: map[string]use{}, early: map[plugins.ID]bool{}}
 }
 
 // Probes implements session.Prober.
@@ -46,11 +54,19 @@ func (p *probes) Probes() []*controlplanev1.ProbePlugin {
 	return p.ready
 }
 
+// Alarms describes the problems of this checker's plugins.
+func (p *probes) Alarms() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.alarms
+}
+
 // Changed implements session.Prober.
 func (p *probes) Changed() <-chan struct{} { return p.changed }
 
 // Check implements session.Prober.
 func (p *probes) Check(ctx context.Context, name string, config *structpb.Struct, req *pluginv1.CheckRequest) (probe.Observation, error) {
+	p.noteUse(name, config, req)
 	return p.facade.Check(ctx, name, config, req)
 }
 
@@ -99,12 +115,15 @@ func (p *probes) look() {
 		ready = append(ready, m)
 	}
 	slices.SortFunc(ready, func(a, b *controlplanev1.ProbePlugin) int { return strings.Compare(a.Name, b.Name) })
-	if slices.EqualFunc(before, ready, func(a, b *controlplanev1.ProbePlugin) bool { return a.Name == b.Name && a.Version == b.Version }) {
+	alarms := p.host.Alarms()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.uses, func(_ string, u use) bool { return time.Since(u.at) > useTTL })
+	alarms = append(alarms, p.invalidSecrets...)
+	if slices.Equal(alarms, p.alarms) && slices.EqualFunc(before, ready, func(a, b *controlplanev1.ProbePlugin) bool { return a.Name == b.Name && a.Version == b.Version }) {
 		return
 	}
-	p.mu.Lock()
-	p.ready = ready
-	p.mu.Unlock()
+	p.ready, p.alarms = ready, alarms
 	select {
 	case p.changed <- struct{}{}:
 	default:

@@ -59,8 +59,8 @@ func (d *Dir) InstallCommand(ctx context.Context, from string, c Command) (Comma
 		return c, err
 	}
 	for _, p := range Placeholder.FindAllString(strings.Join(c.Args, " "), -1) {
-		if !slices.Contains(placeholders, strings.Trim(p, "{}")) {
-			return c, fmt.Errorf("unknown placeholder %s: valid names are %s", p, strings.Join(placeholders, ", "))
+		if name := strings.Trim(p, "{}"); !slices.Contains(placeholders, name) && name != "variant" && !strings.HasPrefix(name, "label_") {
+			return c, fmt.Errorf("unknown placeholder %s: valid names are %s, variant and label_NAME", p, strings.Join(placeholders, ", "))
 		}
 	}
 	if _, err := d.Pins(); err != nil {
@@ -134,11 +134,15 @@ func checkProgram(name string) error {
 }
 
 // Commands lists the names of the installed commands.
-func (d *Dir) Commands() []string {
-	if absent(filepath.Join(d.path, commandsDir)) {
-		return nil
+func (d *Dir) Commands() (names []string) {
+	if d.managed != nil {
+		names = d.managed.Commands()
 	}
-	return slices.DeleteFunc(d.entries(commandsDir), func(name string) bool { return !lock.ValidName(name) })
+	if !absent(filepath.Join(d.path, commandsDir)) {
+		names = append(names, d.entries(commandsDir)...)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !lock.ValidName(name) })
 }
 
 // Command reads the pin of a command.
@@ -146,7 +150,7 @@ func (d *Dir) Command(name string) (c Command, err error) {
 	if err := checkName(name); err != nil {
 		return c, err
 	}
-	full := d.path
+	full := d.commandSource(name).path
 	for _, part := range []string{"", commandsDir, name, manifestName} {
 		full = filepath.Join(full, part)
 		info, err := os.Lstat(full)
@@ -175,7 +179,7 @@ func (d *Dir) Command(name string) (c Command, err error) {
 // OpenCommand returns a read-only copy of a command's program that has the pinned
 // digest. The copy is in sealed memory or, failing that, a file in the private directory.
 func (d *Dir) OpenCommand(c Command, private string) (program *os.File, sealed bool, err error) {
-	f, err := d.open(path.Join(commandsDir, c.Name, c.file()))
+	f, err := d.commandSource(c.Name).open(path.Join(commandsDir, c.Name, c.file()))
 	if err != nil {
 		return nil, false, err
 	}

@@ -53,6 +53,9 @@ type Options struct {
 	Named []plugins.ID
 	// Unpinned lets plugins run that the lock does not name: for development.
 	Unpinned bool
+	// Managed provides the plugins that are not pinned here, and the commands that are
+	// not installed here. The host keeps the cluster's plugins in it.
+	Managed *Dir
 }
 
 // A Dir is a directory of plugins. Its methods may be called concurrently.
@@ -60,6 +63,7 @@ type Dir struct {
 	path     string
 	platform string
 	unpinned bool
+	managed  *Dir
 	log      hclog.Logger
 	named    atomic.Pointer[map[string][]plugins.ID]
 
@@ -70,6 +74,8 @@ type Dir struct {
 	kinds  map[string]answer // by path, what files said of themselves
 	said   map[string]plugins.Kind
 	asked  map[string]time.Time // by name, when its file last had the time to answer
+
+	wasManaged map[string]bool // by name
 }
 
 var _ plugins.Catalog = (*Dir)(nil)
@@ -87,7 +93,7 @@ func Open(o Options) (*Dir, error) {
 		return nil, fmt.Errorf("plugin directory %s is not a directory: choose another", o.Dir)
 	}
 	d := &Dir{
-		path: dir, platform: Platform, unpinned: o.Unpinned, log: o.Logger,
+		path: dir, platform: Platform, unpinned: o.Unpinned, log: o.Logger, managed: o.Managed, wasManaged: map[string]bool{},
 		sums: map[string]sum{}, kinds: map[string]answer{}, said: map[string]plugins.Kind{}, asked: map[string]time.Time{},
 	}
 	if d.log == nil {
@@ -116,6 +122,9 @@ func (d *Dir) Path() string { return d.path }
 // runs from them goes on.
 func (d *Dir) Close() error {
 	d.images.forget()
+	if d.managed != nil {
+		return d.managed.Close()
+	}
 	return nil
 }
 
@@ -135,6 +144,14 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 		}
 	}
 	pinned, _ := d.lastPins() // what is wrong with it, Find says of each
+	if d.managed != nil {
+		managed, _ := d.managed.lastPins()
+		for _, e := range managed.Entries() {
+			if _, local := pinned.Entry(e.Name); !local {
+				pinned = pinned.With(e)
+			}
+		}
+	}
 	for _, e := range pinned.Entries() {
 		if configured[e.Name] == nil {
 			all[plugins.ID{Kind: plugins.Kind(e.Kind), Name: e.Name}] = true

@@ -19,10 +19,14 @@ import (
 
 // Find returns the file of a plugin with a verified copy of it to run, or says why it
 // is not run. It reads all of the file, or of the script's folder.
-func (d *Dir) Find(id plugins.ID) (plugins.File, error) { return d.find(id, d.load) }
+func (d *Dir) Find(id plugins.ID) (plugins.File, error) {
+	d = d.sourceOf(id.Name)
+	return d.find(id, d.load)
+}
 
 // Look is Find without the copy, and reads only what has changed since it last did.
 func (d *Dir) Look(id plugins.ID) (plugins.File, error) {
+	d = d.sourceOf(id.Name)
 	return d.find(id, func(f *file, _ string) (plugins.Program, string, error) {
 		digest, err := d.lastSum(f)
 		return nil, digest, err
@@ -39,6 +43,10 @@ func (d *Dir) find(id plugins.ID, load loadFunc) (plugins.File, error) {
 	if err != nil {
 		return plugins.File{}, err
 	}
+	return d.findPinned(id, p, load)
+}
+
+func (d *Dir) findPinned(id plugins.ID, p pin, load loadFunc) (_ plugins.File, err error) {
 	rel := path.Join(id.Name, p.version, d.platform, id.Name)
 	if p.version == "" {
 		if rel, err = d.newest(id.Name); err != nil {

@@ -45,7 +45,7 @@ func newHost(t *testing.T, dir string, settings map[plugins.ID]plugins.PluginCon
 	return newHostOver(t, dir, settings, open(t, dir, named...))
 }
 
-func newHostOver(t *testing.T, dir string, settings map[plugins.ID]plugins.PluginConfig, catalog plugins.Catalog) *host {
+func newHostOver(t *testing.T, dir string, settings map[plugins.ID]plugins.PluginConfig, catalog plugins.Catalog, changes ...func(*plugins.Options)) *host {
 	t.Helper()
 	run, err := os.MkdirTemp("", "x")
 	if err != nil {
@@ -53,15 +53,18 @@ func newHostOver(t *testing.T, dir string, settings map[plugins.ID]plugins.Plugi
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(run) })
 	h := &host{t: t, dir: dir}
-	h.Host, err = plugins.New(plugins.Options{
+	o := plugins.Options{
 		Logger: hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: testWriter{t}}),
 		RunDir: filepath.Join(run, "run"), Builtins: builtins(), Plugins: settings, Catalog: catalog,
 		// Much more than a start takes, for machines that are busy.
 		Limits:  plugins.Limits{Handshake: time.Minute, Describe: time.Minute, Configure: time.Minute, FirstHealth: time.Minute},
 		Backoff: plugins.Backoff{Min: 10 * time.Millisecond, Max: 50 * time.Millisecond},
 		OnEvent: func(ev plugins.Event) { h.mu.Lock(); defer h.mu.Unlock(); h.events = append(h.events, ev) },
-	})
-	if err != nil {
+	}
+	for _, change := range changes {
+		change(&o)
+	}
+	if h.Host, err = plugins.New(o); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Start(t.Context()); err != nil {

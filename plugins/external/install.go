@@ -1,8 +1,10 @@
 package external
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -32,6 +34,19 @@ type Installed struct {
 // --describe, to ask what it is. Other bytes under a version that is there are
 // refused, unless replace says that they take its place. It does not pin.
 func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace bool) (Installed, error) {
+	return d.install(ctx, run, from, Installed{}, replace)
+}
+
+// InstallAs is Install for a plugin that must have the given name and version. A program
+// for another platform is installed for that platform without being run, so its Kind is empty.
+func (d *Dir) InstallAs(ctx context.Context, run plugins.Run, from, name, version string, replace bool) (Installed, error) {
+	if err := checkVersioned(name, version); err != nil {
+		return Installed{}, err
+	}
+	return d.install(ctx, run, from, Installed{Name: name, Version: version}, replace)
+}
+
+func (d *Dir) install(ctx context.Context, run plugins.Run, from string, as Installed, replace bool) (Installed, error) {
 	if _, err := d.Pins(); err != nil {
 		return Installed{}, err
 	}
@@ -45,12 +60,20 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 		return Installed{}, err
 	}
 	copied := path.Join(filepath.Base(stage.path), "new")
-	said, digest, err := d.examine(ctx, run, path.Join(copied, entry), d.platform)
+	platform, foreign := d.platform, d.foreignPlatform(filepath.Join(d.path, copied, entry))
+	if foreign != "" && as.Name != "" {
+		platform = foreign
+	}
+	reported, digest, err := d.examine(ctx, run, path.Join(copied, entry), platform)
 	if err != nil {
+		if foreign != "" && as.Name == "" {
+			err = fmt.Errorf("%w; it is built for %s, so specify --as NAME@VERSION", err, foreign)
+		}
 		// The copy is gone when somebody reads this.
 		words := strings.ReplaceAll(err.Error(), filepath.Join(stage.path, "new", entry), where(from, entry))
 		return Installed{}, fmt.Errorf("cannot install %s: %s", from, strings.ReplaceAll(words, filepath.Join(stage.path, "new"), from))
 	}
+	said := cmp.Or(reported, &said{Name: as.Name, Version: as.Version})
 	kind, known := plugins.KindOf(said.Kind)
 	_, version := lock.ParseVersion(said.Version)
 	switch {
@@ -58,6 +81,10 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 		return Installed{}, fmt.Errorf("%s reports the name %.80q: must be %s", from, said.Name, lock.NameRule)
 	case !version:
 		return Installed{}, fmt.Errorf("%s has version %.80q: must be a semantic version, such as 1.2.0", from, said.Version)
+	case as.Name != "" && (said.Name != as.Name || said.Version != as.Version):
+		return Installed{}, fmt.Errorf("%s reports %s@%s: expected %s@%s", from, said.Name, said.Version, as.Name, as.Version)
+	case reported == nil:
+		kind = ""
 	case !known:
 		return Installed{}, fmt.Errorf("%s reports an unknown kind: valid kinds are %s", from, plugins.KindWords)
 	}
@@ -73,15 +100,15 @@ func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace
 			return Installed{}, err
 		}
 	}
-	folder := filepath.Join(d.path, said.Name, said.Version, d.platform)
-	done := Installed{Name: said.Name, Version: said.Version, Kind: string(kind), Platform: d.platform, Path: filepath.Join(folder, said.Name), Digest: digest}
+	folder := filepath.Join(d.path, said.Name, said.Version, platform)
+	done := Installed{Name: said.Name, Version: said.Version, Kind: string(kind), Platform: platform, Path: filepath.Join(folder, said.Name), Digest: digest}
 	release, err := d.hold(ctx)
 	if err != nil {
 		return Installed{}, err
 	}
 	defer release()
 	if _, err := os.Lstat(folder); err == nil {
-		there, err := d.sumAt(path.Join(said.Name, said.Version, d.platform, said.Name))
+		there, err := d.sumAt(path.Join(said.Name, said.Version, platform, said.Name))
 		switch {
 		case err == nil && there == digest:
 			done.There = true
@@ -182,4 +209,18 @@ func copyFolder(from, to string) error {
 		}
 		return os.Chmod(name, info.Mode().Perm()&0o755|0o600)
 	})
+}
+
+// foreignPlatform returns the platform of a program that was built for another one.
+func (d *Dir) foreignPlatform(path string) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = f.Close() }()
+	header, _ := io.ReadAll(io.LimitReader(f, 20))
+	if p := lock.PlatformOf(header); p != d.platform {
+		return p
+	}
+	return ""
 }

@@ -66,6 +66,15 @@ func newConfigurer(impl any) (*configurer, error) {
 	return c, err
 }
 
+// ConfigSchema returns the JSON Schema of the plugin's configuration, or "" if it has none.
+func (p *Plugin) ConfigSchema() (string, error) {
+	c, err := newConfigurer(p.impl)
+	if err != nil {
+		return "", err
+	}
+	return c.text, nil
+}
+
 // configure checks a configuration and, unless only asked to check, makes it
 // that of the instance. Repeating it changes nothing and does not call the
 // plugin's Configure again.

@@ -7,7 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,8 +24,10 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/hoststore"
+	"github.com/dodona-project/dodona/host/internal/pluginuse"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -40,6 +42,9 @@ type Options struct {
 	Alarms     *alarm.Set
 	Logger     hclog.Logger
 	Registerer prometheus.Registerer
+
+	Managed  *external.Dir        // the cluster's plugins; optional
+	OnReload func(*config.Config) // called after new settings took effect; optional
 }
 
 // A Manager is the plugin supervisor together with the host's settings for it. It
@@ -49,18 +54,22 @@ type Manager struct {
 
 	o         Options
 	store     *hoststore.Handle
-	dir       *external.Dir // nil without plugins.dir
+	dir       *external.Dir // nil without any plugin directory
 	installed atomic.Pointer[statev1.HostPlugins]
 
 	reloading sync.Mutex
 	reloaded  atomic.Pointer[config.Config]  // nil before the first reload
 	load      func() (*config.Config, error) // nil: only secret files are read again
+
+	// Guarded by reloading.
+	secrets     *secretwatch.Watcher
+	rotationErr error // why the current values of the secret files are not in effect
 }
 
 // New validates the plugin settings and creates the supervisor. It starts no plugin.
 func New(o Options) (*Manager, error) {
-	m, c := &Manager{o: o}, o.Config
-	settings, err := m.settings(c)
+	m, c := &Manager{o: o, secrets: new(secretwatch.Watcher)}, o.Config
+	settings, err := m.settings(c, m.secrets)
 	if err != nil {
 		return nil, err
 	}
@@ -68,16 +77,21 @@ func New(o Options) (*Manager, error) {
 		Logger: o.Logger.Named("plugins"), HostVersion: o.Version, Builtins: builtin.All(), Registerer: o.Registerer,
 		Backoff: plugins.Backoff{Min: c.PluginBackoff.Min, Max: c.PluginBackoff.Max},
 		Plugins: settings, Attached: map[plugins.ID]string{}, RunDir: c.PluginRunDir, OnEvent: m.auditEvent,
+		InUse: m.inUse, StateFile: filepath.Join(c.DataDir, "plugins.accepted"),
 	}
 	for text, socket := range c.Attach {
 		kind, name, _ := strings.Cut(text, "/")
 		supervisor.Attached[plugins.ID{Kind: plugins.Kind(kind), Name: name}] = socket
 	}
 	if c.PluginDir != "" {
-		m.dir, err = external.Open(external.Options{Dir: c.PluginDir, Logger: o.Logger.Named("plugin-dir"), Named: externalIDs(supervisor), Unpinned: c.Dev})
+		m.dir, err = external.Open(external.Options{Dir: c.PluginDir, Logger: o.Logger.Named("plugin-dir"), Named: externalIDs(supervisor), Unpinned: c.Dev, Managed: o.Managed})
 		if err != nil {
 			return nil, err
 		}
+	} else if m.dir = o.Managed; m.dir != nil {
+		m.dir.SetNamed(externalIDs(supervisor))
+	}
+	if m.dir != nil {
 		supervisor.Catalog = m.dir
 	}
 	m.Host, err = plugins.New(supervisor)
@@ -87,6 +101,10 @@ func New(o Options) (*Manager, error) {
 // SetStore must be called before Start. The store is not an option because the host
 // validates the plugin settings before it creates a store.
 func (m *Manager) SetStore(st *hoststore.Handle) { m.store = st }
+
+func (m *Manager) inUse(ctx context.Context, id plugins.ID) ([]plugins.Instance, error) {
+	return pluginuse.Find(ctx, m.store.Store, id)
+}
 
 // externalIDs lists the configured plugins that must exist as files: those that are not
 // built in, and those that override a built-in.
@@ -114,15 +132,8 @@ func (m *Manager) auditEvent(e plugins.Event) {
 	}
 }
 
-// QuarantineAlarms reports the plugins that are quarantined.
-func (m *Manager) QuarantineAlarms() (lines []string) {
-	for _, s := range m.Statuses() {
-		if s.State == string(plugins.StateQuarantined) {
-			lines = append(lines, fmt.Sprintf("plugin %s/%s is quarantined and will be retried: %s", s.Kind, s.Name, s.Reason))
-		}
-	}
-	return lines
-}
+// QuarantineAlarms is Alarms.
+func (m *Manager) QuarantineAlarms() []string { return m.Alarms() }
 
 // NotReady describes each required plugin that is not ready, including the default strategy.
 func (m *Manager) NotReady() (reasons []string) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -78,12 +79,17 @@ func (m *Manager) reconfigure() (changed []plugins.ID, err error) {
 	if c.PluginDir != m.o.Config.PluginDir {
 		return nil, errors.New("plugins.dir cannot change without a restart")
 	}
-	settings, err := m.settings(c)
+	secrets := new(secretwatch.Watcher)
+	settings, err := m.settings(c, secrets)
 	if err != nil {
 		return nil, err
 	}
 	if changed, err = m.Host.Reconfigure(settings); err == nil {
 		m.reloaded.Store(c)
+		m.secrets, m.rotationErr = secrets, nil
+		if m.o.OnReload != nil {
+			m.o.OnReload(c)
+		}
 	}
 	return changed, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -26,9 +27,9 @@ var (
 )
 
 // settings converts the plugins section and resolves its secrets.
-func (m *Manager) settings(c *config.Config) (map[plugins.ID]plugins.PluginConfig, error) {
+func (m *Manager) settings(c *config.Config, files *secretwatch.Watcher) (map[plugins.ID]plugins.PluginConfig, error) {
 	all := map[plugins.ID]plugins.PluginConfig{}
-	var r secretResolver
+	r := secretResolver{files: files}
 	for _, id := range slices.Sorted(maps.Keys(c.Plugins)) {
 		kind, name, _ := strings.Cut(id, "/")
 		p, key := c.Plugins[id], "plugins."+kind+"."+name
@@ -77,7 +78,10 @@ func builtinID(b *plugin.Plugin) plugins.ID {
 }
 
 // A secretResolver reads secrets and collects the errors by configuration key.
-type secretResolver struct{ errs []error }
+type secretResolver struct {
+	files *secretwatch.Watcher
+	errs  []error
+}
 
 func (r *secretResolver) check(key string, err error) {
 	if err != nil {
@@ -85,8 +89,13 @@ func (r *secretResolver) check(key string, err error) {
 	}
 }
 
-func (r *secretResolver) one(key string, s config.Secret) string {
-	value, err := s.Resolve()
+func (r *secretResolver) one(key string, s config.Secret) (value string) {
+	var err error
+	if s.File != "" {
+		value, err = r.files.Value(s.File, s.Resolve)
+	} else {
+		value, err = s.Resolve()
+	}
 	r.check(key, err)
 	return value
 }

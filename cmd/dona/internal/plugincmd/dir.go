@@ -66,15 +66,16 @@ func pluginDir(a *cliapp.App, flag string) (string, error) {
 }
 
 func installCommand(a *cliapp.App) *cobra.Command {
-	var dir string
+	var dir, as string
 	var replace bool
 	var command commandFlags
 	cmd := &cobra.Command{
-		Use:   "install FILE [--replace] [--exec NAME [-- ARG...]]",
+		Use:   "install FILE [--as NAME@VERSION] [--replace] [--exec NAME [-- ARG...]]",
 		Short: "Install a plugin into the plugin directory",
 		Long: `Install a plugin under its name, version and platform. Other versions are kept. FILE
 is a program, a script, or a directory containing a script of the same name and its
 dependencies. A copy is run with --describe to read its name, version and kind.
+A program for another platform cannot be run here, so it requires --as.
 
 The host runs the plugin only after you pin it: dona plugin lock NAME.
 
@@ -91,7 +92,7 @@ installed and pinned with its arguments, replacing any command of that name:
 			if command.name != "" {
 				return command.install(cmd.Context(), a, dir, args)
 			}
-			p, err := installPlugin(cmd.Context(), dir, args[0], replace)
+			p, err := installPlugin(cmd.Context(), dir, args[0], as, replace)
 			if err != nil {
 				return err
 			}
@@ -100,13 +101,15 @@ installed and pinned with its arguments, replacing any command of that name:
 				done = "already installed"
 			}
 			return a.PrintResult(p,
-				render.Clean(fmt.Sprintf("%s/%s %s %s for %s", p.Kind, p.Name, p.Version, done, p.Platform)),
+				render.Clean(fmt.Sprintf("%s %s %s for %s", strings.TrimPrefix(p.Kind+"/"+p.Name, "/"), p.Version, done, p.Platform)),
 				"file    "+render.Clean(p.Path), "digest  "+p.Digest,
 				"To enable it, run: dona plugin lock "+p.Name)
 		},
 	}
 	pluginDirFlag(cmd, &dir)
 	command.add(cmd)
+	cmd.Flags().StringVar(&as, "as", "", "`NAME@VERSION` of the plugin; required if it is built for another platform")
+	cmd.MarkFlagsMutuallyExclusive("as", "exec")
 	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an installed version whose contents differ")
 	return cmd
 }

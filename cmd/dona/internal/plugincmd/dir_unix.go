@@ -60,19 +60,29 @@ func removePlugin(ctx context.Context, dir, name string, command bool) error {
 	if err != nil {
 		return err
 	}
-	if err := d.Remove(ctx, name, command); err != nil {
+	if plugin, version, one := strings.Cut(name, "@"); one && !command {
+		err = d.RemoveVersion(ctx, plugin, version)
+	} else {
+		err = d.Remove(ctx, name, command)
+	}
+	if err != nil {
 		return pluginDirError(err)
 	}
 	return nil
 }
 
-func installPlugin(ctx context.Context, dir, file string, replace bool) (installedPlugin, error) {
+func installPlugin(ctx context.Context, dir, file, as string, replace bool) (installedPlugin, error) {
 	d, err := createPluginDir(dir)
 	if err != nil {
 		return installedPlugin{}, err
 	}
 	defer func() { _ = d.Close() }()
-	p, err := d.Install(ctx, plugins.RunAlone, file, replace)
+	var p external.Installed
+	if name, version, _ := strings.Cut(as, "@"); as != "" {
+		p, err = d.InstallAs(ctx, plugins.RunAlone, file, name, version, replace)
+	} else {
+		p, err = d.Install(ctx, plugins.RunAlone, file, replace)
+	}
 	if err != nil {
 		return installedPlugin{}, pluginDirError(err)
 	}

@@ -61,10 +61,13 @@ func removeCommand(a *cliapp.App) *cobra.Command {
 	var dir string
 	var command bool
 	cmd := &cobra.Command{
-		Use:   "remove NAME [--exec]",
-		Short: "Unpin a plugin and delete all its versions",
+		Use:   "remove NAME[@VERSION] [--exec]",
+		Short: "Delete a plugin, or one version that is not pinned",
 		Long: `Unpin a plugin and delete all its versions. A running host stops it. Unless another
-host has it, rollouts that use it hold and its health checks stop.` + pluginDirHelp,
+host has it, rollouts that use it hold and its health checks stop.
+
+NAME@VERSION deletes only that version, which must not be pinned. A host can no longer
+fall back to it, so first check in dona plugin list that the pinned version runs.` + pluginDirHelp,
 		Args: cliapp.Args("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := pluginDir(a, dir)

@@ -23,7 +23,7 @@ func installExec(context.Context, string, string, []string, []string, []netip.Pr
 
 func removePlugin(context.Context, string, string, bool) error { return cliapp.ErrWindows }
 
-func installPlugin(context.Context, string, string, bool) (installedPlugin, error) {
+func installPlugin(context.Context, string, string, string, bool) (installedPlugin, error) {
 	return installedPlugin{}, cliapp.ErrWindows
 }
 

@@ -25,6 +25,12 @@ func main() {
 			fmt.Fprintln(os.Stderr, err)
 		}
 	}
+	if deed == "crash" && len(os.Args) == 1 { // --describe still works
+		panic("broken at startup")
+	}
+	if mode, ok := strings.CutPrefix(deed, "reject="); ok {
+		plugin.Serve(plugin.AnalysisOf(name, version, picky{version, mode}, plugin.OwnVerdict()))
+	}
 	kind, _, _ := strings.Cut(name, "-")
 	switch kind {
 	case "strategy":
@@ -43,6 +49,22 @@ func main() {
 		}
 		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS, Detail: detail}, nil
 	}, plugin.OwnVerdict(), plugin.MaxConcurrency(128)))
+}
+
+// picky rejects one mode, and reports its version and $TOKEN_ID.
+type picky struct{ version, rejected string }
+
+func (p picky) Configure(_ context.Context, c struct {
+	Mode string `json:"mode,omitempty"`
+}) error {
+	if c.Mode != "" && strings.Contains(p.rejected, c.Mode) {
+		return fmt.Errorf("mode %s is not supported", c.Mode)
+	}
+	return nil
+}
+
+func (p picky) Evaluate(context.Context, *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
+	return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS, Detail: p.version + os.Getenv("TOKEN_ID")}, nil
 }
 
 // stamp reads the last line of this program as it runs: "DONA <name> <version> [<deed>]".
