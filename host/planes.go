@@ -114,7 +114,7 @@ func (h *Host) wire() error {
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
 	}
 
-	h.alarms.Poll("plugins", h.plugins.QuarantineAlarms)
+	h.alarms.Poll("plugins", h.plugins.Alarms)
 	h.alarms.Poll("audit", st.Audit.Damaged)
 	h.alarms.Poll("rollout", rollouts.Alarms)
 	h.alarms.Poll("snapshot", p.feeds.Alarms)

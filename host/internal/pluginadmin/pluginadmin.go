@@ -132,9 +132,6 @@ func (m *Manager) auditEvent(e plugins.Event) {
 	}
 }
 
-// QuarantineAlarms is Alarms.
-func (m *Manager) QuarantineAlarms() []string { return m.Alarms() }
-
 // NotReady describes each required plugin that is not ready, including the default strategy.
 func (m *Manager) NotReady() (reasons []string) {
 	missing, id := m.Missing(), plugins.ID{Kind: plugins.KindStrategy, Name: service.DefaultStrategy}
