@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -24,6 +25,8 @@ import (
 // endCap bounds the transaction that gives a lease up: the stream's own context
 // is over by then.
 const endCap = 2 * time.Second
+
+const maxFailureBytes = 256
 
 // RegisterEndpoint keeps an endpoint in the snapshots for as long as the stream
 // and its heartbeats last.
@@ -146,6 +149,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"variant", limits.Name(b.Variant)},
 		{"region", limits.OptionalName(b.Region)},
 		{"zone", limits.OptionalName(b.Zone)},
+		{"release_id", checkRelease(b)},
 	} {
 		if err := refusal.Check(c.field, c.err); err != nil {
 			return err
@@ -159,14 +163,23 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 			return err
 		}
 	}
-	return checkLoad(b)
+	return checkReport(b)
 }
 
-func checkLoad(b *donav1.EndpointHeartbeat) error {
+func checkRelease(b *donav1.EndpointHeartbeat) error {
+	number, _ := strconv.ParseUint(strings.TrimPrefix(b.ReleaseId, b.Service+"/"), 10, 64)
+	if b.ReleaseId != "" && (number == 0 || b.ReleaseId != fmt.Sprint(b.Service, "/", number)) {
+		return fmt.Errorf("must be a release of the endpoint's service (SERVICE/NUMBER), got %s", limits.Quote(b.ReleaseId))
+	}
+	return nil
+}
+
+// checkReport validates the fields that may change with each heartbeat.
+func checkReport(b *donav1.EndpointHeartbeat) error {
 	if u := b.Utilization; math.IsNaN(u) || u < 0 || u > 1 {
 		return refusal.Field("utilization", "must be between 0 and 1, got %v", u)
 	}
-	return nil
+	return refusal.Check("failure", limits.Text(b.Failure, maxFailureBytes))
 }
 
 // checkBeat holds a later message to what the first one fixed. A field left
@@ -179,11 +192,12 @@ func checkBeat(first, b *donav1.EndpointHeartbeat) error {
 		{"variant", first.Variant, b.Variant},
 		{"region", first.Region, b.Region},
 		{"zone", first.Zone, b.Zone},
+		{"release_id", first.ReleaseId, b.ReleaseId},
 	} {
 		if c.now != "" && c.now != c.fixed {
 			return refusal.Field(c.field, "is %s but was %s: it cannot change after the first message; register again",
 				limits.Brief(c.now), limits.Brief(c.fixed))
 		}
 	}
-	return checkLoad(b)
+	return checkReport(b)
 }

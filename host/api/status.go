@@ -74,7 +74,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.Config, reply.Warnings = built.Config, built.Warnings(reply.Stats)
-		return nil
+		return s.Plane.AddVariantStatus(tx, built, reply)
 	})
 	if err != nil {
 		return nil, nil, err

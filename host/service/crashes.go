@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"slices"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -14,17 +15,25 @@ const maxCrashes = 256
 
 func crashesKey(service string) string { return "svc/" + service + "/crashes" }
 
-// Crashes returns the recent endpoint failures of a service that has had a rollout.
+// Crashes returns the recent endpoint failures of a service that has had a rollout or has
+// automatic rollouts.
 func (p *Plane) Crashes(tx store.ReadTx, service string) (*statev1.Crashes, error) {
 	var log statev1.Crashes
 	_, err := loadDerived(tx, crashesKey(service), &log)
 	return &log, err
 }
 
-// editCrashes changes the crash log of a service whose weights a rollout set.
+// editCrashes changes the crash log of a service whose weights a rollout set, or whose
+// next rollout may start after the failure.
 func (p *Plane) editCrashes(tx store.Tx, service string, edit func(log *statev1.Crashes, canary string)) error {
 	var w statev1.Weights
-	if _, err := loadDerived(tx, weightsKey(service), &w); err != nil || w.RolloutId == "" || len(w.Weights) == 0 {
+	_, weightsErr := loadDerived(tx, weightsKey(service), &w)
+	auto, err := automatic(tx, service)
+	var canary string
+	if w.RolloutId != "" && len(w.Weights) > 0 {
+		canary = w.Weights[0].Variant
+	}
+	if err := cmp.Or(weightsErr, err); err != nil || canary == "" && !auto {
 		return err
 	}
 	old, err := p.Crashes(tx, service)
@@ -32,11 +41,12 @@ func (p *Plane) editCrashes(tx store.Tx, service string, edit func(log *statev1.
 		return err
 	}
 	log := proto.CloneOf(old)
-	edit(log, w.Weights[0].Variant)
+	edit(log, canary)
 	if proto.Equal(old, log) {
 		return nil
 	}
 	log.Crashes = log.Crashes[max(0, len(log.Crashes)-maxCrashes):]
+	log.Starting = log.Starting[max(0, len(log.Starting)-maxCrashes):]
 	return store.Save(tx, crashesKey(service), log)
 }
 
@@ -55,7 +65,7 @@ func (p *Plane) noteDeparture(tx store.Tx, service string, was *statev1.Endpoint
 		return nil
 	}
 	return p.editCrashes(tx, service, func(log *statev1.Crashes, canary string) {
-		crash := &statev1.Crash{EndpointId: was.Endpoint.Id, Variant: was.Endpoint.Variant, AtMs: tx.Now().UnixMilli()}
+		crash := &statev1.Crash{EndpointId: was.Endpoint.Id, Variant: was.Endpoint.Variant, AtMs: tx.Now().UnixMilli(), Detail: was.Failure}
 		if how == disconnected {
 			crash.InstanceId = was.InstanceId
 		}
@@ -67,11 +77,34 @@ func (p *Plane) noteDeparture(tx store.Tx, service string, was *statev1.Endpoint
 	})
 }
 
-// noteUpdate records a departure that the endpoint announced itself.
+// starting reports whether an endpoint has announced that its health check has not passed yet.
+func starting(e *statev1.EndpointState) bool {
+	return e.GetDraining() && !e.Failed && e.Failure != ""
+}
+
+// noteStarting updates the list of starting endpoints. Either state may be nil.
+func (p *Plane) noteStarting(tx store.Tx, service string, was, next *statev1.EndpointState) error {
+	if !starting(was) && !starting(next) {
+		return nil
+	}
+	e := cmp.Or(next, was).Endpoint
+	return p.editCrashes(tx, service, func(log *statev1.Crashes, _ string) {
+		entry := &statev1.Crash{EndpointId: e.Id, Variant: e.Variant, AtMs: cmp.Or(next, was).RegisteredMs, Detail: next.GetFailure()}
+		log.Starting = slices.DeleteFunc(log.Starting, func(c *statev1.Crash) bool { return c.EndpointId == e.Id })
+		if starting(next) {
+			log.Starting = append(log.Starting, entry)
+		}
+	})
+}
+
+// noteUpdate records what an endpoint announced itself. was is nil for a new endpoint.
 func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.EndpointState) error {
+	if err := p.noteStarting(tx, service, was, next); err != nil {
+		return err
+	}
 	switch {
-	case next.Failed:
-		return p.noteDeparture(tx, service, was, crashed)
+	case next.Failed && (was == nil || live(was) || starting(was)):
+		return p.noteDeparture(tx, service, &statev1.EndpointState{Endpoint: next.Endpoint, Failure: next.Failure}, crashed)
 	case next.Draining:
 		return p.noteDeparture(tx, service, was, drained)
 	}
@@ -81,18 +114,12 @@ func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.Endpo
 // noteRegistration settles a lost connection: it was a crash if another process
 // now has the endpoint's ID, and was not if the same process is back.
 func (p *Plane) noteRegistration(tx store.Tx, service string, previous *statev1.Lease, was, next *statev1.EndpointState) error {
-	if was != nil {
-		// Mass-failure protection keeps the lease of a broken stream, detached.
-		if previous.GetDetached() && !previous.GetRemembered() && was.InstanceId != next.InstanceId {
-			return p.noteDeparture(tx, service, was, crashed)
-		}
-		return p.noteUpdate(tx, service, was, next)
+	// Mass-failure protection keeps the lease of a broken stream, detached.
+	if live(was) && previous.GetDetached() && !previous.GetRemembered() && was.InstanceId != next.InstanceId {
+		return cmp.Or(p.noteDeparture(tx, service, was, crashed), p.noteStarting(tx, service, was, next))
 	}
-	if next.Failed { // it crashed before it could serve
-		return p.noteDeparture(tx, service, &statev1.EndpointState{Endpoint: next.Endpoint}, crashed)
-	}
-	if next.InstanceId == 0 {
-		return nil
+	if err := p.noteUpdate(tx, service, was, next); err != nil || was != nil || next.Failed || next.InstanceId == 0 {
+		return err
 	}
 	return p.editCrashes(tx, service, func(log *statev1.Crashes, _ string) {
 		log.Crashes = slices.DeleteFunc(log.Crashes, func(c *statev1.Crash) bool { return c.InstanceId == next.InstanceId })

@@ -76,10 +76,13 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, lastResortKey, sharedKey, templateKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, lastResortKey, sharedKey, templateKey, variantsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}
+	}
+	if err := tx.IndexDelete(pendingVariantsIndex, service); err != nil {
+		return err
 	}
 	return tx.IndexDelete(probedIndex, service)
 }

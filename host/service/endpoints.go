@@ -32,7 +32,7 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 // It returns AlreadyExists and writes nothing if the ID has another owner.
 func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string, stopped bool) error {
 	key := endpointKey(lease.Scope, lease.Id)
-	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastResortKey(lease.Scope), addressKey(beat.Address)); err != nil {
+	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastResortKey(lease.Scope), templateKey(lease.Scope), addressKey(beat.Address)); err != nil {
 		return err // prefetch, for one round trip
 	}
 	var old statev1.EndpointState
@@ -42,6 +42,11 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	if version != 0 && !damaged && old.Source != source {
 		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
+	}
+	if beat.AutoRollout {
+		if err := p.createAutomatic(tx, lease); err != nil {
+			return err
+		}
 	}
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
@@ -56,6 +61,8 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		InstanceId:   beat.InstanceId,
 		Source:       source,
 		Stopped:      stopped,
+		ReleaseId:    beat.ReleaseId,
+		Failure:      beat.Failure,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -85,6 +92,9 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	if !same {
 		if err := p.claimAddress(tx, lease.Scope, old.Endpoint, next.Endpoint); err != nil {
+			return err
+		}
+		if err := p.noteVariant(tx, lease.Scope, next); err != nil {
 			return err
 		}
 	}
@@ -132,6 +142,9 @@ func (p *Plane) Ended(tx store.Tx, lease *statev1.Lease, reason session.Reason) 
 			how = drained
 		}
 		if err := p.noteDeparture(tx, lease.Scope, &old, how); err != nil {
+			return err
+		}
+		if err := p.noteStarting(tx, lease.Scope, &old, nil); err != nil {
 			return err
 		}
 		if err := retireEndpoint(tx, lease, &old, reason); err != nil {

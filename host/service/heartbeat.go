@@ -44,15 +44,17 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	if err != nil {
 		return false, err
 	}
-	if weight == old.Endpoint.LbWeight && reported.Draining == old.Draining && beat.Failed == old.Failed && reported.Capacity == old.Capacity {
+	if weight == old.Endpoint.LbWeight && reported.Draining == old.Draining && beat.Failed == old.Failed &&
+		beat.Failure == old.Failure && reported.Capacity == old.Capacity {
 		return settled && p.Routine(beat), nil
 	}
 	next := proto.CloneOf(&old)
 	next.Endpoint.LbWeight, next.Draining, next.Failed, next.Capacity = weight, reported.Draining, beat.Failed, reported.Capacity
-	if err := store.Save(tx, key, next); err != nil || unseen(&old, next) {
+	next.Failure = beat.Failure
+	if err := store.Save(tx, key, next); err != nil {
 		return false, err
 	}
-	if err := p.noteUpdate(tx, lease.Scope, &old, next); err != nil {
+	if err := p.noteUpdate(tx, lease.Scope, &old, next); err != nil || unseen(&old, next) {
 		return false, err
 	}
 	return false, p.touch(tx, lease.Scope, endpointChange(&old, next))

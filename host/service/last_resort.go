@@ -41,13 +41,16 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	if policy.LastResortDisabled {
-		failOver(c)
-		return nil
-	}
 	state, err := loadLastResort(tx, c.Service)
 	if err != nil {
 		return err
+	}
+	if err := p.omitOldQuarantines(tx, s, state.Silent); err != nil {
+		return err
+	}
+	if policy.LastResortDisabled {
+		failOver(c)
+		return nil
 	}
 	configured, _, err := p.Weights(tx, c.Service) // a copy, which failOver does not change
 	if err != nil {
@@ -55,6 +58,9 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	}
 	r := &donav1.LastResort{Endpoints: s.lastResortEndpoints(state.Silent)}
 	r.Variants = otherVariants(c, r.Endpoints)
+	if err := p.omitRetired(tx, c.Service, r); err != nil {
+		return err
+	}
 	if w := configured.Weights; configured.RolloutId != "" && len(w) > 0 && (w[0].UnderAnalysis || w[0].Standby) {
 		r.Canary = w[0].Variant
 	}
@@ -67,6 +73,19 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 		r.Weights = configured.Weights
 	}
 	return nil
+}
+
+// omitRetired removes the variants whose instances were told to stop. If the split names
+// one, it does so at 0% without standby, which excludes it already.
+func (p *Plane) omitRetired(tx store.ReadTx, service string, r *donav1.LastResort) error {
+	if len(r.Variants) == 0 {
+		return nil
+	}
+	history, err := p.VariantHistory(tx, service)
+	retired := retiredVariants(history)
+	r.Variants = slices.DeleteFunc(r.Variants, func(variant string) bool { return slices.Contains(retired, variant) })
+	r.Endpoints = slices.DeleteFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool { return slices.Contains(retired, e.Endpoint.Variant) })
+	return err
 }
 
 func equalWeights(a, b []*donav1.VariantWeight) bool {

@@ -51,6 +51,11 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if len(changed) == 0 {
 			return nil
 		}
+		if auto, err := automatic(tx, req.Service); err != nil {
+			return err
+		} else if auto && old.HoldNewVariants && !next.HoldNewVariants {
+			return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
+		}
 		if err := store.Save(tx, policyKey(req.Service), &statev1.Policy{Policy: next}); err != nil {
 			return err
 		}

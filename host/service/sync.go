@@ -50,7 +50,7 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastResortKey(req.Service)}
+	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastResortKey(req.Service), templateKey(req.Service)}
 	for _, e := range req.Put {
 		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}

@@ -1,14 +1,20 @@
 package service
 
 import (
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"cmp"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
 
-// RolloutTemplate returns the settings of the rollouts that dona apply starts, or nil.
+// RolloutTemplate returns the settings of the rollouts that dona apply and the host start,
+// or nil.
 func (p *Plane) RolloutTemplate(tx store.ReadTx, service string) (*donav1.StartRolloutRequest, error) {
 	var template donav1.StartRolloutRequest
 	if version, err := store.Load(tx, templateKey(service), &template); err != nil || version == 0 {
@@ -23,5 +29,49 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 	if template == nil {
 		return tx.Delete(templateKey(service))
 	}
-	return store.Save(tx, templateKey(service), template)
+	wasAutomatic, err := automatic(tx, service)
+	if err != nil {
+		return err
+	}
+	if err := store.Save(tx, templateKey(service), template); err != nil || wasAutomatic || !template.Auto {
+		return err
+	}
+	history, err := p.VariantHistory(tx, service)
+	if err != nil {
+		return err
+	}
+	if err := p.addPresentVariants(tx, service, history); err != nil {
+		return err
+	}
+	return p.PutVariantHistory(tx, service, history)
+}
+
+// automatic reports whether a service has automatic rollouts.
+func automatic(tx store.ReadTx, service string) (bool, error) {
+	var template donav1.StartRolloutRequest
+	_, err := loadDerived(tx, templateKey(service), &template)
+	return template.Auto, err
+}
+
+// createAutomatic creates a lease's service as dona apply would for rollout: {auto: true}.
+// It leaves an existing service unchanged.
+func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
+	service := lease.Scope
+	if exists, err := p.Exists(tx, service); err != nil || exists {
+		return err
+	}
+	template := limits.AutomaticTemplate()
+	template.Service = service
+	if err := store.Save(tx, templateKey(service), template); err != nil {
+		return err
+	}
+	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: &donav1.ServicePolicy{HoldNewVariants: true}}); err != nil {
+		return err
+	}
+	if err := p.touch(tx, service, change{configured: true}); err != nil {
+		return err
+	}
+	return p.audit.Append(tx, service, audit.Entry{Kind: "service.apply", Actor: cmp.Or(lease.Identity, p.host), Detail: map[string]string{
+		"changed": audit.Value([]string{"policy", "rollout", "service"}), "reason": "endpoint " + lease.Id + " created the service with automatic rollouts",
+	}})
 }

@@ -28,6 +28,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
 		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning),
 		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
+		variantsKey(service): new(statev1.VariantHistory),
 	} {
 		v.read(key, m)
 	}

@@ -70,6 +70,9 @@ func (p *Plane) Quarantine(tx store.Tx, service, variant, rolloutID, reason stri
 	q.Variants = slices.Insert(q.Variants, at, &statev1.QuarantinedVariant{
 		Variant: variant, RolloutId: rolloutID, Reason: reason, SinceMs: tx.Now().UnixMilli(),
 	})
+	for _, old := range oldQuarantines(q) {
+		old.RolloutId, old.Reason = "", "" // the audit log has them
+	}
 	if err := store.Save(tx, quarantineKey(service), q); err != nil {
 		return err
 	}

@@ -1,0 +1,152 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	// keptVariants limits a service's variant history, except for variants that are in use.
+	keptVariants         = 256
+	pendingVariantsIndex = "variants/pending"
+)
+
+func variantsKey(service string) string { return "svc/" + service + "/variants" }
+
+// VariantHistory returns what is recorded about a service's variants. A corrupt record is
+// replaced by the variants that are present, so that none of them counts as new.
+func (p *Plane) VariantHistory(tx store.ReadTx, service string) (*statev1.VariantHistory, error) {
+	history := &statev1.VariantHistory{}
+	_, corrupt, err := loadOld(tx, variantsKey(service), history)
+	if err == nil && corrupt {
+		err = p.addPresentVariants(tx, service, history)
+	}
+	return history, err
+}
+
+// PutVariantHistory saves a history if it has changed, and drops its oldest unused variants
+// beyond the limit.
+func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.VariantHistory) error {
+	if excess := len(history.Variants) - keptVariants; excess > 0 {
+		used, variantsErr := p.Variants(tx, service)
+		weights, _, err := p.Weights(tx, service)
+		if err := cmp.Or(variantsErr, err); err != nil {
+			return err
+		}
+		used = append(used, history.Variants[len(history.Variants)-1].Variant)
+		for _, w := range weights.Weights {
+			used = append(used, w.Variant)
+		}
+		history.Variants = slices.DeleteFunc(history.Variants, func(v *statev1.VariantRecord) bool {
+			drop := excess > 0 && !slices.Contains(used, v.Variant)
+			if drop {
+				excess--
+			}
+			return drop
+		})
+	}
+	pending := slices.ContainsFunc(history.Variants, func(v *statev1.VariantRecord) bool {
+		return v.Stage == statev1.VariantRecord_STAGE_WAITING || v.Stage == statev1.VariantRecord_STAGE_RETIRING
+	})
+	var old statev1.VariantHistory
+	_, err := loadDerived(tx, variantsKey(service), &old)
+	if err == nil && !pending {
+		err = tx.IndexDelete(pendingVariantsIndex, service)
+	}
+	if err != nil || proto.Equal(&old, history) {
+		return err
+	}
+	if pending {
+		if err := tx.IndexPut(pendingVariantsIndex, service, 0); err != nil {
+			return err
+		}
+	}
+	if err := store.Save(tx, variantsKey(service), history); err != nil || slices.Equal(retiredVariants(&old), retiredVariants(history)) {
+		return err
+	}
+	return p.touch(tx, service, change{urgent: true}) // the last resort changes
+}
+
+// PendingVariants lists the services with a variant that awaits its rollout or retirement.
+func (p *Plane) PendingVariants(tx store.ReadTx) (services []string, err error) {
+	return indexMembers(tx, pendingVariantsIndex)
+}
+
+func retiredVariants(history *statev1.VariantHistory) (variants []string) {
+	for _, v := range history.Variants {
+		if v.Stage == statev1.VariantRecord_STAGE_RETIRED {
+			variants = append(variants, v.Variant)
+		}
+	}
+	return variants
+}
+
+// addVariant leaves a known variant unchanged.
+func addVariant(history *statev1.VariantHistory, record *statev1.VariantRecord) {
+	if !slices.ContainsFunc(history.Variants, func(v *statev1.VariantRecord) bool { return v.Variant == record.Variant }) {
+		history.Variants = append(history.Variants, record)
+	}
+}
+
+// addPresentVariants adds the variants that have a weight or an endpoint, or recently had an
+// endpoint, so that they are neither rolled out nor retired automatically.
+func (p *Plane) addPresentVariants(tx store.ReadTx, service string, history *statev1.VariantHistory) error {
+	var head statev1.ServiceHead
+	var weights statev1.Weights
+	_, headErr := loadDerived(tx, headKey(service), &head)
+	_, weightsErr := loadDerived(tx, weightsKey(service), &weights)
+	endpoints, err := p.endpointStates(tx, service)
+	for _, c := range head.Cells {
+		addVariant(history, &statev1.VariantRecord{Variant: c.Variant})
+	}
+	for _, e := range endpoints {
+		addVariant(history, &statev1.VariantRecord{Variant: e.message.Endpoint.Variant})
+	}
+	for _, w := range weights.Weights {
+		addVariant(history, &statev1.VariantRecord{Variant: w.Variant})
+	}
+	return cmp.Or(headErr, weightsErr, err)
+}
+
+// noteVariant queues the variant of a new endpoint for an automatic rollout, unless it was
+// seen before. This happens at registration because a crashed endpoint is gone immediately.
+func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointState) error {
+	if e.Draining && !e.Failed && !starting(e) {
+		return nil // it is shutting down
+	}
+	if auto, err := automatic(tx, service); err != nil || !auto {
+		return err
+	}
+	history, err := p.VariantHistory(tx, service)
+	if err != nil {
+		return err
+	}
+	addVariant(history, &statev1.VariantRecord{Variant: e.Endpoint.Variant, Stage: statev1.VariantRecord_STAGE_WAITING, SeenMs: e.RegisteredMs})
+	return p.PutVariantHistory(tx, service, history)
+}
+
+// AddVariantStatus adds the dormant variants to a status, and warns about variants whose
+// rollout or retirement is blocked.
+func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.StatusReply) error {
+	history, historyErr := p.VariantHistory(tx, s.Config.Service)
+	for _, v := range history.Variants {
+		if v.Blocker == "" {
+			continue
+		}
+		action := "rollout"
+		if v.Stage == statev1.VariantRecord_STAGE_RETIRING {
+			action = "retirement"
+		}
+		reply.Warnings = append(reply.Warnings, fmt.Sprintf("the %s of %s is waiting: %s", action, v.Variant, v.Blocker))
+	}
+	var err error
+	reply.DormantVariants, err = p.dormantVariants(tx, s)
+	return cmp.Or(historyErr, err)
+}
