@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -57,6 +58,9 @@ type Options struct {
 	Ended func(tx store.Tx, service string, end End) error
 	// Changed is called likewise for every transition after the start.
 	Changed func(tx store.Tx, t Transition) error
+	// CheckIdle returns a Precondition error while something else, such as a deployment,
+	// controls a service's traffic. Automatic rollouts wait for it. Optional.
+	CheckIdle func(tx store.ReadTx, service string) error
 }
 
 // End is how a rollout ended.
@@ -70,13 +74,15 @@ type End struct {
 // concurrently, whether or not Run is running; several controllers may run over
 // one store.
 type Controller struct {
-	o       Options
-	log     hclog.Logger
-	metrics *metrics
-	fleet   fleetReader // nil if Options.Service is not one
+	o        Options
+	log      hclog.Logger
+	metrics  *metrics
+	fleet    fleetReader  // nil if Options.Service is not one
+	variants variantStore // likewise
 
-	wake chan struct{}                     // one slot: look again now
-	live atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
+	starting sync.Map                          // services whose automatic rollout is being started, or waits for a retry
+	wake     chan struct{}                     // one slot: look again now
+	live     atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
@@ -108,8 +114,9 @@ func New(o Options) *Controller {
 		o.WallClock = time.Now
 	}
 	fleet, _ := o.Service.(fleetReader)
+	variants, _ := o.Service.(variantStore)
 	return &Controller{
-		o: o, fleet: fleet, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
+		o: o, fleet: fleet, variants: variants, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
 		wake:  make(chan struct{}, 1),
 		evals: map[evalKey]*evaluator{},
 		seats: make(chan struct{}, maxEvaluations),
@@ -158,12 +165,15 @@ const (
 // round ticks every live rollout once.
 func (c *Controller) round(ctx context.Context, only scope) {
 	var live, unverified []store.Entry
+	var pending []string
 	err := c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		if unverified, err = tx.Scan(verifyIndex, 0, store.MaxScore, 0); err != nil {
-			return err
+		var errs [3]error // continuing after a cache miss lets a remote store batch the reads
+		unverified, errs[0] = tx.Scan(verifyIndex, 0, store.MaxScore, 0)
+		live, errs[1] = tx.Scan(liveIndex, 0, store.MaxScore, 0)
+		if c.variants != nil {
+			pending, errs[2] = c.variants.PendingVariants(tx)
 		}
-		live, err = tx.Scan(liveIndex, 0, store.MaxScore, 0)
-		return err
+		return cmp.Or(errs[:]...)
 	})
 	if err != nil {
 		c.failed(ctx, "list", "", err)
@@ -191,6 +201,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 	}
 	if only == everything {
 		c.verifyRollbacks(ctx, unverified)
+		c.reconcileVariants(ctx, pending)
 		c.forget(running)
 		c.setAlarms(alarms)
 	}
@@ -206,6 +217,16 @@ func (c *Controller) failed(ctx context.Context, op, service string, err error) 
 
 // errTransition ends a soft transaction that would have to be a hard one.
 var errTransition = errors.New("rollout: a transition needs a hard transaction")
+
+// updateAsRequired runs fn in a best-effort transaction, and again in a durable one if it
+// returns errTransition.
+func (c *Controller) updateAsRequired(ctx context.Context, fn func(store.Tx, store.Durability) error) error {
+	err := c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error { return fn(tx, store.Soft) })
+	if errors.Is(err, errTransition) {
+		err = c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return fn(tx, store.Hard) })
+	}
+	return err
+}
 
 // tick lets Step look at one service's rollout and writes what it decided:
 // timers softly, a transition hard and whole. It returns the record as it is
@@ -371,6 +392,11 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	} else if !s.state.Phase.Live() { // a deferred rollback after promotion
 		if err := tx.IndexPut(liveIndex, service, uint64(next.GetCreatedMs())); err != nil {
+			return nil, err
+		}
+	}
+	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
+		if err := c.trackRollout(tx, next); err != nil {
 			return nil, err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"reflect"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -55,6 +55,8 @@ type Prepared struct {
 	req  *donav1.StartRolloutRequest
 	away error // a plugin could not say whether it takes its query
 
+	crashesSinceMS int64 // an automatic rollout also counts crashes from before its start
+
 	replaced, begun *statev1.Rollout // what the last Start wrote; nil = nothing
 }
 
@@ -70,6 +72,13 @@ func (c *Controller) CheckQueries(ctx context.Context, req *donav1.StartRolloutR
 // refusals are those of Start that no state decides. req must not change until
 // Start.
 func (c *Controller) Prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*Prepared, error) {
+	if req.GetAuto() {
+		return nil, refusal.Field("auto", "is a setting of a service's rollout template: set it with dona apply")
+	}
+	return c.prepare(ctx, req)
+}
+
+func (c *Controller) prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*Prepared, error) {
 	if err := CheckStart(req); err != nil {
 		return nil, err
 	}
@@ -184,21 +193,27 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 	if err != nil {
 		return err
 	}
-	if s != nil && s.state.Phase.Live() {
-		s.evidence.Op, s.evidence.OpReason = Supersede, "replaced by rollout "+p.id
-		if p.replaced, err = c.commit(tx, service, s, Step(s.state, s.evidence, s.now), actor); err != nil {
-			return err
-		}
+	if err := p.supersede(tx, actor, s); err != nil {
+		return err
 	}
 	if lift {
 		if err := c.lift(tx, actor, service, req.GetCanaryVariant(), "retried by rollout "+p.id); err != nil {
 			return err
 		}
 	}
-	if p.begun, err = c.begin(tx, actor, p.id, s, specOf(req), req); err != nil {
+	if p.begun, err = p.begin(tx, actor, s); err != nil {
 		return err
 	}
 	return p.away // last: what else is refused is refused whether or not the plugin is there
+}
+
+// supersede ends the service's rollout if it is in progress.
+func (p *Prepared) supersede(tx store.Tx, actor string, s *scene) (err error) {
+	if s != nil && s.state.Phase.Live() {
+		s.evidence.Op, s.evidence.OpReason = Supersede, "replaced by rollout "+p.id+" of "+p.req.GetCanaryVariant()
+		p.replaced, err = p.c.commit(tx, p.req.GetService(), s, Step(s.state, s.evidence, s.now), actor)
+	}
+	return err
 }
 
 // allowed says whether the state allows the request, and whether the canary's
@@ -207,16 +222,20 @@ func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRollout
 	service, canary, stable := req.GetService(), req.GetCanaryVariant(), req.GetStableVariant()
 	live := s != nil && s.state.Phase.Live()
 	deferred := live && s.state.deferred != 0
-	if !deferred || stable != s.state.Plan.Stable {
+	if !live {
+		if err := c.holdsAll(tx, service, canary, stable); err != nil {
+			return false, err
+		}
+	}
+	// An automatic rollout's stable variant has the traffic already, and its canary must get
+	// a verdict even if neither can serve.
+	if !req.GetAuto() && (!deferred || stable != s.state.Plan.Stable) {
 		if err := c.checkStable(tx, service, canary, stable); err != nil {
 			return false, err
 		}
 	}
 	switch {
 	case !live:
-		if err := c.holdsAll(tx, service, stable); err != nil {
-			return false, err
-		}
 	case !deferred && !req.GetSupersede():
 		p := s.state.Plan
 		return false, precondition("service", "%s has rollout %s in progress (%s to %s, %s): abort it or set supersede", service, s.state.ID, limits.Brief(p.Stable), limits.Brief(p.Canary), s.state.Phase)
@@ -279,7 +298,7 @@ func fallbackFor(s *scene, req *donav1.StartRolloutRequest) string {
 	return fallback
 }
 
-func (c *Controller) holdsAll(tx store.ReadTx, service, stable string) error {
+func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) error {
 	w, _, err := c.o.Service.Weights(tx, service)
 	if err != nil {
 		return err
@@ -289,18 +308,24 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, stable string) error {
 	}
 	at := slices.IndexFunc(w.GetWeights(), func(v *donav1.VariantWeight) bool { return v.GetVariant() == stable })
 	if at < 0 || w.GetWeights()[at].GetWeight() != 100 {
-		return precondition("stable_variant", "is %s, which does not have 100%% of the traffic of service %s", limits.Quote(stable), service)
+		serving := withTraffic(w.GetWeights())
+		advice := "it goes to " + clip(strings.Join(serving, ", "), maxDetail)
+		if slices.Equal(serving, []string{canary}) {
+			advice = "the canary " + limits.Quote(canary) + " already has it, so there is nothing to roll out"
+		}
+		return precondition("stable_variant", "is %s, which does not have 100%% of the traffic of service %s: %s", limits.Quote(stable), service, advice)
 	}
 	return nil
 }
 
-func (c *Controller) begin(tx store.Tx, actor, id string, before *scene, spec, req *donav1.StartRolloutRequest) (*statev1.Rollout, error) {
+func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rollout, error) {
+	c, id, req, spec := p.c, p.id, p.req, specOf(p.req)
 	service := spec.GetService()
 	now := toMS(tx.Now())
 	r := &statev1.Rollout{
 		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1,
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
-		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req),
+		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}
 	s, err := stateOf(r)
 	if err != nil {
@@ -321,6 +346,9 @@ func (c *Controller) begin(tx store.Tx, actor, id string, before *scene, spec, r
 		return nil, err
 	}
 	if err := tx.IndexPut(liveIndex, service, uint64(now)); err != nil {
+		return nil, err
+	}
+	if err := c.trackRollout(tx, r); err != nil {
 		return nil, err
 	}
 	return r, c.o.Audit.Append(tx, service, startEntry(id, req, actor))
@@ -356,14 +384,7 @@ func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.
 		"max_error_percent": percent(plan.Gate.limit()), "min_requests": fmt.Sprint(req.GetMinRequests()),
 		"queries": audit.Value(queries),
 	}
-	for key, value := range map[string]any{
-		"max_latency_ms": req.GetMaxLatencyMs(), "max_latency_ratio": req.GetMaxLatencyRatio(), "compare_stable": req.GetCompareStable(),
-		"failure_statuses": audit.Value(req.GetFailureStatuses()), "success_statuses": audit.Value(req.GetSuccessStatuses()),
-	} {
-		if !reflect.ValueOf(value).IsZero() {
-			detail[key] = fmt.Sprint(value)
-		}
-	}
+	maps.Copy(detail, limits.RolloutDetail(req))
 	return audit.Entry{Kind: "rollout.start", Actor: actor, Detail: detail}
 }
 

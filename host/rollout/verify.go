@@ -3,7 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -105,16 +104,10 @@ func stillToVerify(s *scene, req *donav1.StartRolloutRequest) *statev1.Rollout {
 func (c *Controller) verifyRollbacks(ctx context.Context, services []store.Entry) {
 	for _, e := range services {
 		var after *statev1.Rollout
-		attempt := func(durability store.Durability) error {
-			return c.o.Store.Update(ctx, durability, func(tx store.Tx) (err error) {
-				after, err = c.verify(tx, e.Member, durability)
-				return err
-			})
-		}
-		err := attempt(store.Soft)
-		if errors.Is(err, errTransition) {
-			err = attempt(store.Hard)
-		}
+		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
+			after, err = c.verify(tx, e.Member, durability)
+			return err
+		})
 		if err != nil {
 			c.failed(ctx, "verify", e.Member, err)
 		} else if after != nil {
@@ -178,6 +171,11 @@ func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (
 		d.move(Replaced, Superseded, "stable unavailable", why)
 		if _, err := c.commit(tx, service, current, d, actor); err != nil {
 			return nil, err
+		}
+		if spec := current.record.GetSpec(); spec.GetAuto() { // nothing newer replaced it, so it starts again
+			if err := c.editVariants(tx, service, func(h history) { h.queue(spec.GetCanaryVariant(), tx.Now()) }); err != nil {
+				return nil, err
+			}
 		}
 	}
 	if current.state.ID != s.state.ID {

@@ -50,6 +50,16 @@ func weightsOf(shares []*donav1.VariantShare, rest int) (weights []*donav1.Varia
 	return weights
 }
 
+// withTraffic lists the variants that have a share.
+func withTraffic(weights []*donav1.VariantWeight) (variants []string) {
+	for _, w := range weights {
+		if w.GetWeight()+w.GetBasisPoints() > 0 {
+			variants = append(variants, w.GetVariant())
+		}
+	}
+	return variants
+}
+
 func precondition(field, format string, args ...any) error {
 	return &refusal.Error{Kind: refusal.Precondition, Field: field, Text: fmt.Sprintf(format, args...)}
 }
@@ -86,6 +96,9 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 			return err
 		}
 		if err := c.o.Service.PutWeights(tx, service, weightsOf(shares, largest), ""); err != nil {
+			return err
+		}
+		if err := c.editVariants(tx, service, func(h history) { h.serve(withTraffic(weightsOf(shares, largest))) }); err != nil {
 			return err
 		}
 		return c.o.Audit.Append(tx, service, audit.Entry{Kind: "weights.set", Actor: actor,

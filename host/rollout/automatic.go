@@ -1,0 +1,180 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	startTimeout = 30 * time.Second // for the plugins and the transaction of an automatic start
+	startRetry   = 5 * time.Second
+)
+
+// reconcileVariants retires the variants that are due, and starts automatic rollouts.
+func (c *Controller) reconcileVariants(ctx context.Context, services []string) {
+	for _, service := range services {
+		var next *donav1.StartRolloutRequest
+		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
+			next, _, err = c.reconcile(tx, service, durability)
+			return err
+		})
+		if err != nil {
+			c.failed(ctx, "variants", service, err)
+		} else if next != nil {
+			c.startInBackground(ctx, next)
+		}
+	}
+}
+
+// reconcile updates a service's variant history. It returns the automatic rollout that
+// should start now, if any, and since when its canary has been waiting.
+func (c *Controller) reconcile(tx store.Tx, service string, durability store.Durability) (next *donav1.StartRolloutRequest, seenMS int64, err error) {
+	l, err := c.loadLineup(tx, service)
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, v := range l.Variants {
+		switch {
+		case v.Stage != waiting && v.Stage != retiring:
+		case slices.Contains(l.serving, v.Variant): // as a service's first variant does
+			l.serve(l.serving)
+		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():
+			l.keep(v.Variant)
+		}
+	}
+	if err := c.retireDue(tx, l, durability); err != nil {
+		return nil, 0, err
+	}
+	if v := l.newestWaiting(); v != nil {
+		if next, err = c.planAutomatic(tx, l, v); err != nil {
+			return nil, 0, err
+		}
+		seenMS = v.SeenMs
+	}
+	return next, seenMS, c.variants.PutVariantHistory(tx, service, l.VariantHistory)
+}
+
+// newestWaiting skips variants whose endpoints have all shut down normally. It returns nil
+// if none is left.
+func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
+	for _, v := range slices.Backward(l.Variants) {
+		if v.Stage != waiting {
+			continue
+		}
+		switch starting, crash := l.failure(v); {
+		case starting == nil && crash == nil && !slices.Contains(l.present, v.Variant):
+			v.Blocker = ""
+		case newest != nil:
+			v.Blocker = newest.Variant + " is newer"
+		default:
+			newest = v
+		}
+	}
+	return newest
+}
+
+// planAutomatic returns the rollout of a waiting variant, or nil after setting its Blocker.
+func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRecord) (*donav1.StartRolloutRequest, error) {
+	block := func(format string, args ...any) (*donav1.StartRolloutRequest, error) {
+		v.Blocker = line(fmt.Sprintf(format, args...))
+		return nil, nil
+	}
+	if c.o.CheckIdle != nil {
+		if err := c.o.CheckIdle(tx, l.service); refusal.Is(err, refusal.Precondition) {
+			return block("%v", err)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	req := proto.CloneOf(l.template)
+	req.Service, req.CanaryVariant, req.Supersede = l.service, v.Variant, l.rollingOut()
+	r := l.rollout
+	canary, stable, deferred := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant(), r.GetDeferred() != 0
+	switch {
+	case len(l.serving) == 0:
+		return block("a service's first variant serves as soon as it has a healthy endpoint")
+	case !l.rollingOut() && len(l.serving) > 1:
+		return block("traffic is split between %s; give one of them 100%% with dona rollout weights", strings.Join(l.serving, ", "))
+	case !l.rollingOut():
+		req.StableVariant = l.serving[0]
+	case !deferred && !r.GetSpec().GetAuto():
+		return block("an operator started the rollout of %s, which is in progress", canary)
+	case phaseOf(r.GetState()) == Paused && !r.GetAwaitingApproval():
+		return block("an operator paused the rollout of %s; resume or abort it", canary)
+	case !deferred && l.eligible[stable] == 0 && l.eligible[canary] > 0 && l.eligible[v.Variant] == 0:
+		return block("only %s can serve, so its rollout continues until %s has an eligible endpoint", canary, v.Variant)
+	case deferred && (r.GetReinstated() || r.GetKeepSplit()): // stable fails its requests
+		req.StableVariant = canary
+	default:
+		req.StableVariant = stable
+	}
+	return req, nil
+}
+
+// startInBackground keeps slow plugins from delaying the rollouts that are running.
+func (c *Controller) startInBackground(ctx context.Context, req *donav1.StartRolloutRequest) {
+	if _, busy := c.starting.LoadOrStore(req.Service, true); busy {
+		return
+	}
+	c.wg.Go(func() {
+		defer c.starting.Delete(req.Service)
+		err := c.startAutomatic(ctx, req)
+		if err == nil {
+			return
+		}
+		if rejected, ok := errors.AsType[*refusal.Error](err); ok {
+			err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
+				return c.editVariants(tx, req.Service, func(h history) {
+					if i := h.index(req.CanaryVariant); i >= 0 && h.Variants[i].Stage == waiting {
+						h.Variants[i].Blocker = line(rejected.Error())
+					}
+				})
+			})
+		}
+		if err != nil {
+			c.failed(ctx, "start", req.Service, err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(startRetry):
+		}
+	})
+}
+
+// startAutomatic does nothing if req is outdated by the time that its plugins have validated it.
+func (c *Controller) startAutomatic(ctx context.Context, req *donav1.StartRolloutRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	p, err := c.prepare(ctx, req)
+	if err != nil {
+		return err
+	}
+	if p.away != nil {
+		return p.away
+	}
+	err = c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
+		p.replaced, p.begun = nil, nil
+		next, seenMS, err := c.reconcile(tx, req.Service, store.Hard)
+		if err != nil || !proto.Equal(next, req) {
+			return err
+		}
+		p.crashesSinceMS = seenMS
+		_, err = p.Start(tx, "host:"+c.o.HostID)
+		return err
+	})
+	if err == nil && p.begun != nil {
+		p.Committed()
+	}
+	return err
+}

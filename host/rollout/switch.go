@@ -1,0 +1,45 @@
+package rollout
+
+import (
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Switch gives all traffic to spec's canary inside tx, which must be durable, and records
+// that as a promoted rollout. It supersedes a rollout in progress. Of spec it uses only the
+// service, the variants, standby_seconds and min_capacity_percent. The stable variant need
+// not have endpoints. It returns Precondition if the canary is quarantined.
+func (c *Controller) Switch(tx store.Tx, actor string, spec *donav1.StartRolloutRequest, reason string) (id string, err error) {
+	service := spec.GetService()
+	p := &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: &donav1.StartRolloutRequest{
+		Service: service, CanaryVariant: spec.GetCanaryVariant(), StableVariant: spec.GetStableVariant(),
+		StandbySeconds: spec.StandbySeconds, MinCapacityPercent: spec.MinCapacityPercent,
+		Steps: []uint32{100}, StepSeconds: limits.MinStepSeconds,
+	}}
+	if err := CheckStart(p.req); err != nil {
+		return "", err
+	}
+	if quarantined, err := c.isQuarantined(tx, service, spec.GetCanaryVariant()); err != nil {
+		return "", err
+	} else if quarantined {
+		return "", precondition("canary_variant", "is %s, which is quarantined: lift the quarantine first", limits.Quote(spec.GetCanaryVariant()))
+	}
+	s, err := c.scene(tx, service)
+	if err != nil {
+		return "", err
+	}
+	if err := p.supersede(tx, actor, s); err != nil {
+		return "", err
+	}
+	if _, err := p.begin(tx, actor, s); err != nil {
+		return "", err
+	}
+	if s, err = c.scene(tx, service); err != nil {
+		return "", err
+	}
+	d := Decision{Next: s.state}
+	d.move(Promote, Promoted, "operator", reason)
+	_, err = c.commit(tx, service, s, d, actor)
+	return p.id, err
+}
