@@ -48,6 +48,8 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 			d.inspect(false, d.codec().read)
 			if d.rollout != nil && d.hold == nil {
 				d.hold = new(true)
+			} else if d.rollout.GetAuto() && !*d.hold {
+				d.reportf([]string{"policy", "hold_new_variants"}, "must be true with rollout.auto")
 			}
 			docs = append(docs, d)
 		}

@@ -60,6 +60,8 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 	case err == nil && p.start != nil:
 		p.result.RolloutId = t.rolloutID
 		p.start.Committed()
+	case err == nil && p.revert != nil:
+		p.result.RolloutId = t.rolloutID
 	case err == nil && p.abort:
 		if t.aborted(); t.deferred {
 			p.noteDeferredReturn()
@@ -146,15 +148,14 @@ func (t *transaction) call(ctx context.Context, request proto.Message) error {
 
 func (t *transaction) changeRollout() (err error) {
 	if t.abort {
-		reason := cmp.Or(t.request.Reason, "the desired variant was reverted to "+t.doc.variant)
-		if t.aborted, err = t.Rollouts.AbortIn(t.tx, t.caller.Actor, t.doc.service, reason); err != nil {
+		if t.aborted, err = t.Rollouts.AbortIn(t.tx, t.caller.Actor, t.doc.service, t.revertReason()); err != nil {
 			return err
 		}
 		after, err := t.Rollouts.Outline(t.tx, t.doc.service)
 		t.deferred = after.Active
 		return err
 	}
-	if t.start == nil {
+	if t.start == nil && t.revert == nil {
 		return nil
 	}
 	if !t.base.traffic.latest.Active {
@@ -162,8 +163,16 @@ func (t *transaction) changeRollout() (err error) {
 			return err
 		}
 	}
+	if t.revert != nil {
+		t.rolloutID, err = t.Rollouts.Switch(t.tx, t.caller.Actor, t.revert, t.revertReason())
+		return err
+	}
 	t.rolloutID, err = t.start.Start(t.tx, t.caller.Actor)
 	return err
+}
+
+func (p *plan) revertReason() string {
+	return cmp.Or(p.request.Reason, "the desired variant was reverted to "+p.doc.variant)
 }
 
 func (p *plan) entry() audit.Entry {

@@ -25,7 +25,8 @@ type plan struct {
 	prune  bool
 	steps  []step
 	start  *rollout.Prepared
-	abort  bool // the active rollout
+	revert *donav1.StartRolloutRequest // to a standby variant
+	abort  bool                        // the active rollout
 	result *donav1.ServiceChanges
 }
 

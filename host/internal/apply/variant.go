@@ -21,6 +21,7 @@ type traffic struct {
 	weighted    bool
 	serving     []string // empty during a rollout
 	quarantined []string
+	standby     []string // replaced variants that can take the traffic back immediately
 	registered  []string // only for warnings, so equal ignores it
 }
 
@@ -29,7 +30,8 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 	weights, _, weightsErr := a.Plane.Weights(tx, name)
 	quarantine, quarantineErr := a.Plane.Quarantined(tx, name)
 	variants, variantsErr := a.Plane.Variants(tx, name)
-	t := traffic{latest: latest, weighted: len(weights.GetWeights()) > 0, registered: slices.Clone(variants)}
+	standby, standbyErr := a.Rollouts.Standbys(tx, name)
+	t := traffic{latest: latest, standby: standby, weighted: len(weights.GetWeights()) > 0, registered: slices.Clone(variants)}
 	for _, q := range quarantine.GetVariants() {
 		t.quarantined = append(t.quarantined, q.Variant)
 	}
@@ -41,11 +43,12 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 	if !t.weighted {
 		t.serving = slices.DeleteFunc(variants, func(v string) bool { return slices.Contains(t.quarantined, v) })
 	}
-	return t, cmp.Or(rolloutErr, weightsErr, quarantineErr, variantsErr)
+	return t, cmp.Or(rolloutErr, weightsErr, quarantineErr, variantsErr, standbyErr)
 }
 
 func (t traffic) equal(o traffic) bool {
-	return t.latest == o.latest && t.weighted == o.weighted && slices.Equal(t.serving, o.serving) && slices.Equal(t.quarantined, o.quarantined)
+	return t.latest == o.latest && t.weighted == o.weighted && slices.Equal(t.serving, o.serving) &&
+		slices.Equal(t.quarantined, o.quarantined) && slices.Equal(t.standby, o.standby)
 }
 
 func (t traffic) hasEndpoints(variant string) bool { return slices.Contains(t.registered, variant) }
@@ -132,6 +135,12 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	}
 	req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))
 	req.Service, req.CanaryVariant, req.StableVariant, req.Supersede = p.doc.service, p.doc.variant, stable, p.request.Supersede
+	if req.Auto { // an operator starts this one, but its predecessor is still retired
+		req.Auto, req.StandbySeconds = false, cmp.Or(req.StandbySeconds, new(uint32(rollout.DefaultStandbySeconds)))
+	}
+	if slices.Contains(p.base.traffic.standby, req.CanaryVariant) {
+		return p.planReturn(req)
+	}
 	if p.start, err = p.prepare(ctx, req); err != nil {
 		return p.doc.report(err, "rollout")
 	}
@@ -161,11 +170,26 @@ func (p *plan) planAbort() error {
 	c := &donav1.SettingChange{Path: "variant", Action: "update", Before: latest.Canary + "\n", After: latest.Stable + "\n"}
 	addImpact(c, "aborts the rollout of %s; flags can still route to it", latest.Canary)
 	p.result.Changes = append(p.result.Changes, c)
+	return p.authorizeAction(donav1.ControlRolloutRequest_ACTION_ABORT)
+}
+
+// planReturn gives all traffic back to a standby variant, without steps.
+func (p *plan) planReturn(req *donav1.StartRolloutRequest) error {
+	p.revert = req
+	c := &donav1.SettingChange{Path: "variant", Action: "update", Before: req.StableVariant + "\n", After: req.CanaryVariant + "\n", MovedBasisPoints: 10_000}
+	addImpact(c, "moves all users back to the standby variant %s immediately", req.CanaryVariant)
+	if latest := p.base.traffic.latest; latest.Active {
+		addImpact(c, "replaces the rollout of %s", latest.Canary)
+	}
+	p.result.Changes = append(p.result.Changes, c)
+	return p.authorizeAction(donav1.ControlRolloutRequest_ACTION_ROLLBACK)
+}
+
+func (p *plan) authorizeAction(action donav1.ControlRolloutRequest_Action) error {
 	if p.caller.Authorize == nil {
 		return nil
 	}
-	req := &donav1.ControlRolloutRequest{Service: p.doc.service, Action: donav1.ControlRolloutRequest_ACTION_ABORT}
-	return p.doc.report(p.caller.Authorize(req), variantKeys...)
+	return p.doc.report(p.caller.Authorize(&donav1.ControlRolloutRequest{Service: p.doc.service, Action: action}), variantKeys...)
 }
 
 func (p *plan) noteDeferredReturn() {
