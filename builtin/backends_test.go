@@ -93,7 +93,7 @@ func TestCredentialsGoOnlyToConfiguredServers(t *testing.T) {
 	}
 	for path, want := range map[string]string{
 		"$['a b']": "PASS 0.25", "rows[0][1]": "PASS 0.5", "$.rows[-1][1]": "BREACH 3", "rows[2]": "MISSING 0 no data",
-		"none": "MISSING 0 no data", "text": "not a number", "rows": "not a number", "rows[*]": "path: expected",
+		"none": "MISSING 0 no data", "text": "not a number", "rows": "not a number", "rows[*][1]": "BREACH 3", "rows[?]": "path: expected",
 	} {
 		read(api.URL+"/team/q?query={{ query }}", "", path, want)
 	}
@@ -132,6 +132,9 @@ func TestCredentialsGoOnlyToConfiguredServers(t *testing.T) {
 	} {
 		expectMeasurement(t, h, "prometheus", "", &donav1.AnalysisQuery{PrometheusUrl: api.URL + "/team", Query: c.response, MaxValue: 1, Config: config(t, c.config)}, c.want)
 	}
+	ratio := config(t, object{"numerator": vector("{{canary}}"), "denominator": vector("{{canary}}0")})
+	expectMeasurement(t, h, "prometheus", "7", &donav1.AnalysisQuery{PrometheusUrl: api.URL + "/team", MaxValue: 1, Config: ratio}, "PASS 0.1")
+	expectMeasurement(t, h, "prometheus", "", &donav1.AnalysisQuery{PrometheusUrl: api.URL + "/team", Config: config(t, object{"server": "b"})}, `no server named "b"`)
 	expectMeasurement(t, h, "prometheus", "", &donav1.AnalysisQuery{PrometheusUrl: api.URL + "/team", Query: vector("+Inf"), NoMaxValue: true, HasMinValue: true}, "MISSING")
 }
 

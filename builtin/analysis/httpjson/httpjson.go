@@ -1,35 +1,47 @@
-// Package httpjson is the built-in analysis plugin "http-json". It reads one number from a
-// JSON API on a server that the host's administrator has configured. Package builtin registers
-// it.
+// Package httpjson is the built-in analysis plugin "http-json". It reads numbers, time series
+// or a status from a JSON API on a server that the host's administrator has configured.
+// Package builtin registers it.
 package httpjson
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
-	"regexp"
-	"strconv"
-	"strings"
-	"time"
+	"slices"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/jsonpath"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Name is the plugin's name.
 const Name = "http-json"
 
+// maxRequirements limits how often a response is traversed.
+const maxRequirements = 16
+
 // Config is a query's configuration. It has no headers, so that a caller cannot
-// override the tenant or credentials of the configured server.
+// override the tenant or credentials of the configured server. It must stay comparable.
 type Config struct {
-	URL  string `json:"url" jsonschema:"maxLength=8192,description=URL below a configured server; may contain placeholders"`
-	Body string `json:"body,omitempty" jsonschema:"description=JSON text to POST; may contain placeholders. Without it the method is GET"`
-	Path string `json:"path" jsonschema:"maxLength=1024,description=location of the number such as $.series[0].points[-1][1]"`
+	URL     string          `json:"url" jsonschema:"maxLength=8192,description=URL below a configured server; may contain placeholders"`
+	Body    string          `json:"body,omitempty" jsonschema:"description=JSON text to POST; may contain placeholders. Without it the method is GET"`
+	Path    string          `json:"path,omitempty" jsonschema:"maxLength=1024,description=location of the values such as $.series[*].points[*][1]"`
+	Server  string          `json:"server,omitempty" jsonschema:"maxLength=128,description=name of a server in the host's configuration"`
+	Reduce  string          `json:"reduce,omitempty" jsonschema:"enum=last,enum=max,enum=min,enum=mean,enum=sum,description=combines the values under the last wildcard; skips nulls"`
+	Default *float64        `json:"default,omitempty" jsonschema:"description=value of an empty result"`
+	Require *map[string]any `json:"require,omitempty" jsonschema:"description=paths and the values they must have; otherwise the result is MISSING"`
+	Expect  any             `json:"expect,omitempty" jsonschema:"description=value or list of values at path that pass; any other is a breach"`
+	Status  *statusCodes    `json:"status,omitempty" jsonschema:"description=HTTP status codes that decide the result"`
+}
+
+type statusCodes struct {
+	Pass   []int `json:"pass,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599"`
+	Breach []int `json:"breach,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599"`
 }
 
 // Analysis implements the plugin.
@@ -37,85 +49,106 @@ type Analysis struct{}
 
 // Configure validates a configuration.
 func (Analysis) Configure(ctx context.Context, c Config) error {
-	if _, err := jsonpath.Parse(c.Path); err != nil {
+	if err := c.check(); err != nil {
 		return err
 	}
 	_, err := c.request(ctx, nil)
 	return err
 }
 
-// Evaluate sends one request and returns the number without a verdict, or MISSING.
+func (c Config) check() error {
+	status := c.statusCodes()
+	switch {
+	case slices.ContainsFunc(status.Pass, func(code int) bool { return slices.Contains(status.Breach, code) }):
+		return errors.New("status.pass and status.breach share a code")
+	case (c.Path == "") == (len(status.Pass) == 0):
+		return errors.New("set either path or status.pass")
+	case c.Path == "" && (c.Reduce != "" || c.Default != nil || c.Require != nil || c.Expect != nil):
+		return errors.New("reduce, default, require and expect need a path")
+	case c.Path == "":
+		return nil
+	case c.Expect != nil && (c.Reduce != "" || c.Default != nil):
+		return errors.New("expect cannot be combined with reduce or default")
+	case !scalars(c.Expect):
+		return errors.New("expect must be a boolean, string or number, or a list of them")
+	case len(c.requirements()) > maxRequirements:
+		return fmt.Errorf("require has more than %d entries", maxRequirements)
+	}
+	for path, want := range c.requirements() {
+		if _, err := split(path); err != nil {
+			return fmt.Errorf("require: %w", err)
+		}
+		if !scalars(want) {
+			return fmt.Errorf("require: %.64s must be a boolean, string, number or null, or a list of them", path)
+		}
+	}
+	parts, err := split(c.Path)
+	if len(parts) == 1 && c.Reduce != "" {
+		return errors.New("reduce needs a wildcard in path, such as $.points[*][1]")
+	}
+	return err
+}
+
+func (c Config) statusCodes() statusCodes { return *cmp.Or(c.Status, &statusCodes{}) }
+
+func (c Config) requirements() map[string]any { return *cmp.Or(c.Require, new(map[string]any)) }
+
+// Evaluate sends one request. It returns a number for the host to compare, a verdict if the
+// configuration has expect or status, or MISSING.
 func (Analysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	c, _ := plugin.Config[Config](ctx)
 	return c.evaluate(ctx, req), nil
 }
 
 func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
-	ctx, cancel := fetch.WithTimeout(ctx, req.GetQuery())
+	q := req.GetQuery()
+	ctx, cancel := fetch.WithTimeout(fetch.WithServer(ctx, c.Server), q)
 	defer cancel()
 	r, err := c.request(ctx, req)
-	if err == nil && !fetch.Configured(r.URL) {
+	switch {
+	case err != nil:
+	case !fetch.Configured(r):
 		err = errors.New("url is not below any of plugins.analysis.http-json.servers in the host's configuration")
+	case c.Path != "" && c.Expect == nil && q.GetNoMaxValue() && !q.GetHasMinValue():
+		err = errors.New("the query has no bound: set max_value or min_value, or expect in its config")
 	}
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: "config: " + err.Error(), Permanent: true}, nil)
 	}
 	body, err := fetch.OK(r, "server")
+	reply, err := c.reply(q, body, err)
 	if err != nil {
 		return fetch.Missing(err, body)
 	}
-	value, err := extract(body, c.Path)
-	if err != nil {
-		return fetch.Missing(err, body)
-	}
-	return &pluginv1.EvaluateReply{Value: value, HasValue: true, Evidence: fetch.Evidence(body)}
+	reply.Detail, reply.Evidence = fetch.Line(reply.Detail), fetch.Evidence(body)
+	return reply
 }
 
-var placeholder = regexp.MustCompile(`\{\{\s*\w+\s*\}\}`)
-
-func (c Config) request(ctx context.Context, req *pluginv1.EvaluateRequest) (*http.Request, error) {
-	values := map[string]string{
-		"query": req.GetQuery().GetQuery(), "service": req.GetService(), "canary": req.GetCanaryVariant(), "stable": req.GetStableVariant(),
+// reply interprets the results of fetch.OK.
+func (c Config) reply(q *donav1.AnalysisQuery, body []byte, failed error) (*pluginv1.EvaluateReply, error) {
+	status := http.StatusOK
+	if f, ok := errors.AsType[*fetch.Failure](failed); ok {
+		status = f.Status
 	}
-	for name, t := range map[string]time.Time{"from": req.GetStepStartedAt().AsTime(), "to": time.Now().UTC()} {
-		values[name], values[name+"_ms"] = strconv.FormatInt(t.Unix(), 10), strconv.FormatInt(t.UnixMilli(), 10)
-		values[name+"_rfc3339"] = t.Format(time.RFC3339)
-	}
-	var unknown string
-	expand := func(text string, escape func(string) string) string {
-		return placeholder.ReplaceAllStringFunc(text, func(match string) string {
-			value, ok := values[strings.TrimSpace(strings.Trim(match, "{}"))]
-			if !ok {
-				unknown = match
-			}
-			return escape(value)
-		})
-	}
-	target := expand(strings.ReplaceAll(placeholder.ReplaceAllStringFunc(c.URL, withoutSpaces), " ", "%20"), escapeURL)
-	body, method := expand(c.Body, escapeJSON), http.MethodGet
-	if c.Body != "" {
-		method = http.MethodPost
-	}
-	r, err := http.NewRequestWithContext(ctx, method, target, strings.NewReader(body))
+	returned := fmt.Sprintf("the server returned %d", status)
 	switch {
-	case unknown != "":
-		return nil, fmt.Errorf("unknown placeholder %.40s", unknown)
-	case err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" || r.URL.Host == "" || r.URL.User != nil:
-		return nil, errors.New("url must be an http:// or https:// URL without user info")
-	case c.Body != "" && !json.Valid([]byte(body)):
-		return nil, errors.New("body is not valid JSON")
-	case c.Body != "":
-		r.Header.Set("Content-Type", "application/json")
+	case slices.Contains(c.statusCodes().Breach, status):
+		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Detail: returned}, nil
+	case slices.Contains(c.statusCodes().Pass, status):
+		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS, Detail: returned}, nil
+	case failed == nil && c.Path == "":
+		return nil, errors.New("status: " + returned + ", which is in neither status.pass nor status.breach")
 	}
-	r.Header.Set("Accept", "application/json")
-	return r, nil
-}
-
-func withoutSpaces(s string) string { return strings.ReplaceAll(s, " ", "") }
-
-func escapeURL(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
-
-func escapeJSON(s string) string {
-	quoted, _ := json.Marshal(s)
-	return string(quoted[1 : len(quoted)-1])
+	var doc any
+	text, err := textfile.Decode(body)
+	isJSON := err == nil && json.Unmarshal(text, &doc) == nil
+	switch {
+	case failed != nil && message(doc) != "":
+		return nil, fmt.Errorf("%w: %s", failed, message(doc))
+	case failed != nil:
+		return nil, failed
+	case !isJSON:
+		return nil, errors.New("bad body: not JSON")
+	}
+	return c.measure(q, doc)
 }

@@ -119,7 +119,7 @@ func readSeries(raw []byte, allowPartial bool) ([]point, error) {
 	case a.Status == "error" && a.Error == "":
 		return nil, errors.New("bad body: the server reported an error without details")
 	case a.Status == "error":
-		return nil, fmt.Errorf("bad body: the server reported %s: %s", a.ErrorType, a.Error)
+		return nil, &fetch.Failure{Text: "bad body: the server reported " + a.ErrorType + ": " + a.Error, Permanent: a.ErrorType == "bad_data"}
 	case a.Status != "success":
 		return nil, fmt.Errorf("bad body: status is %.32q", a.Status)
 	case len(a.Warnings) > 0 && !allowPartial:

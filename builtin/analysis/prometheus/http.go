@@ -6,10 +6,15 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
+
+// invalidMetricsQL recognizes the syntax errors of VictoriaMetrics, which returns the same
+// status for errors that may pass.
+var invalidMetricsQL = regexp.MustCompile(`unparsed data|unknown func|invalid regexp`)
 
 // ask sends one instant query, at the server's own now, and returns the raw
 // body. The error's text begins with the reason; a body may come with it.
@@ -26,6 +31,9 @@ func ask(ctx context.Context, base, query string) (raw []byte, err error) {
 	}
 	req.Header.Set("Accept", "application/json")
 	raw, err = fetch.OK(req, "server")
+	if f, ok := errors.AsType[*fetch.Failure](err); ok && f.Status == http.StatusUnprocessableEntity && invalidMetricsQL.Match(raw) {
+		f.Text, f.Permanent = "invalid query: the server returned 422", true
+	}
 	if err != nil {
 		err = fmt.Errorf("%w%s", err, said(raw))
 	}

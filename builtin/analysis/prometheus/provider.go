@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/internal/placeholder"
 )
 
 // Config is what a query's config may hold; all of it is optional. Numerator
@@ -31,6 +33,8 @@ type Config struct {
 	MinDenominator float64 `json:"min_denominator,omitempty" jsonschema:"description=a denominator below this is MISSING,minimum=0"`
 	// AllSeries accepts several series and requires each to be within the bounds.
 	AllSeries bool `json:"all_series,omitempty" jsonschema:"description=accept several series and require each to be within the bounds"`
+	// Server selects one of the named servers in the host's configuration.
+	Server string `json:"server,omitempty" jsonschema:"maxLength=128,description=name of a server in the host's configuration"`
 }
 
 // Evaluate asks the server and returns its value without a verdict, or MISSING,
@@ -42,9 +46,13 @@ func Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Eva
 	if err != nil {
 		return fetch.Missing(fmt.Errorf("config: %w", err), nil), nil
 	}
-	ctx, cancel := fetch.WithTimeout(ctx, req.GetQuery())
+	ctx, cancel := fetch.WithTimeout(fetch.WithServer(ctx, config.Server), req.GetQuery())
 	defer cancel()
 	if config.Numerator != "" {
+		// The host rejects unknown placeholders when a rollout starts, and expands only the query.
+		values := placeholder.Values(req, time.Now())
+		config.Numerator, _ = placeholder.Expand(config.Numerator, values, nil)
+		config.Denominator, _ = placeholder.Expand(config.Denominator, values, nil)
 		return ratio(ctx, q, config, req.GetPreflight()), nil
 	}
 	points, raw, err := config.query(ctx, q, q.GetQuery())

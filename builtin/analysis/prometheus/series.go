@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/builtin/internal/bounds"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -67,22 +68,6 @@ func (c Config) divide(upper, lower []point) ([]point, error) {
 	return ratios, nil
 }
 
-// excess is how far a value is outside the bounds: at most 0 if it is within them, and
-// NaN if it cannot be compared.
-func excess(q *donav1.AnalysisQuery, v float64) float64 {
-	if math.IsNaN(v) || math.IsInf(v, -1) || math.IsInf(v, 1) && q.GetNoMaxValue() {
-		return math.NaN()
-	}
-	over := math.Inf(-1)
-	if !q.GetNoMaxValue() {
-		over = v - q.GetMaxValue()
-	}
-	if q.GetHasMinValue() {
-		over = max(over, q.GetMinValue()-v)
-	}
-	return over
-}
-
 // reply reduces a result to the one value that the host compares with the bounds.
 func (c Config) reply(q *donav1.AnalysisQuery, points []point, raw []byte) *pluginv1.EvaluateReply {
 	r := &pluginv1.EvaluateReply{Value: points[0].value, HasValue: true, Evidence: fetch.Evidence(raw)}
@@ -95,28 +80,17 @@ func (c Config) reply(q *donav1.AnalysisQuery, points []point, raw []byte) *plug
 		}
 		return r
 	}
-	var worst point
-	measured, breaching := 0, 0
+	t := bounds.Tally{Query: q}
 	for _, p := range points {
-		over := excess(q, p.value)
-		if math.IsNaN(over) {
-			continue
-		}
-		if measured++; measured == 1 || over > excess(q, worst.value) {
-			worst = p
-		}
-		if over > 0 {
-			breaching++
-		}
+		t.Add(p.labels, p.value)
 	}
 	switch {
-	case breaching > 0 && (c.AllSeries || breaching == measured):
+	case t.Breaching > 0 && (c.AllSeries || t.Breaching == t.Measured):
 	case !c.AllSeries:
-		return fetch.Missing(fmt.Errorf("ambiguous %d: the query matched several series, %d of them out of bounds; aggregate it or set all_series", len(points), breaching), raw)
-	case measured < len(points):
-		return fetch.Missing(fmt.Errorf("nan: %d of %d series have no usable value", len(points)-measured, len(points)), raw)
+		return fetch.Missing(fmt.Errorf("ambiguous %d: the query matched several series, %d of them out of bounds; aggregate it or set all_series", t.Series, t.Breaching), raw)
+	case t.Measured < t.Series:
+		return fetch.Missing(fmt.Errorf("nan: %d of %d series have no usable value", t.Series-t.Measured, t.Series), raw)
 	}
-	r.Value = worst.value
-	r.Detail = fetch.Line(fmt.Sprintf("%d of %d series are out of bounds; the worst is %s in %s", breaching, len(points), number(worst.value), worst.labels))
+	r.Value, r.Detail = t.Worst, fetch.Line(t.String())
 	return r
 }

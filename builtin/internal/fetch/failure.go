@@ -3,6 +3,7 @@ package fetch
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/oauth2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -22,6 +24,7 @@ const maxRetryAfter = 5 * time.Minute
 // A Failure is an error of the backend, as opposed to an absence of data.
 type Failure struct {
 	Text       string
+	Status     int  // of a complete response; otherwise 0
 	Permanent  bool // the query or the credentials must change
 	RetryAfter time.Duration
 }
@@ -29,10 +32,25 @@ type Failure struct {
 func (f *Failure) Error() string { return f.Text }
 
 func transportFailure(err error) *Failure {
+	if denied, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		return tokenFailure(denied)
+	}
 	var unverified *tls.CertificateVerificationError
 	text := cause(err)
 	rejected := strings.Contains(text, "remote error: tls:") && strings.Contains(text, "certificate")
 	return &Failure{Text: "unreachable: " + text, Permanent: rejected || errors.As(err, &unverified)}
+}
+
+// tokenFailure reports only the error code, because the response may repeat credentials.
+func tokenFailure(e *oauth2.RetrieveError) *Failure {
+	status := e.Response.StatusCode
+	f := &Failure{Text: fmt.Sprintf("oauth2: the token endpoint returned %d", status)}
+	f.Permanent = status < http.StatusInternalServerError && status != http.StatusTooManyRequests && status != http.StatusRequestTimeout
+	var body struct{ Error string }
+	if json.Unmarshal(e.Body, &body) == nil && body.Error != "" {
+		f.Text += ": " + body.Error
+	}
+	return f
 }
 
 // OK is Do for requests that must return status 200. peer names the server in errors.
@@ -41,7 +59,7 @@ func OK(req *http.Request, peer string) ([]byte, error) {
 	if err != nil || status == http.StatusOK {
 		return body, err
 	}
-	f, reason := &Failure{Permanent: true}, "unreachable"
+	f, reason := &Failure{Status: status, Permanent: true}, "unreachable"
 	switch status {
 	case http.StatusBadRequest:
 		reason = "invalid query"

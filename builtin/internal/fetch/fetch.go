@@ -71,12 +71,17 @@ func Do(req *http.Request) (body []byte, status int, err error) {
 
 // send adds the credentials of the configured server that covers the URL, if any.
 func send(req *http.Request) (body []byte, status int, header http.Header, err error) {
-	s, err := serverFor(req.URL)
+	s, err := serverFor(req)
 	if err != nil {
 		return nil, 0, nil, &Failure{Text: err.Error(), Permanent: true}
 	}
 	if s == nil {
 		s = &server{client: client}
+	}
+	for name := range s.Headers { // the server's media types replace the provider's
+		if strings.EqualFold(name, "Content-Type") || strings.EqualFold(name, "Accept") {
+			req.Header.Del(name)
+		}
 	}
 	resp, err := s.client.Do(req)
 	if err != nil {
@@ -90,7 +95,7 @@ func send(req *http.Request) (body []byte, status int, header http.Header, err e
 	case len(body) > MaxBody:
 		err = &Failure{Text: fmt.Sprintf("bad body: more than %d bytes", MaxBody)}
 	}
-	return s.redact(body), resp.StatusCode, resp.Header, err
+	return s.redact(body, resp.Request), resp.StatusCode, resp.Header, err
 }
 
 // cause is the innermost reason of a failed request, without its URL, which may
