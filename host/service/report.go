@@ -79,6 +79,9 @@ func CheckBatch(b *donav1.StatsBatch) error {
 	if n := len(b.Calls) + len(b.Exposures) + len(b.Audits) + len(b.Applied) + len(b.Abandoned) + len(b.Open); n > limits.StatsItems {
 		return refusal.Field("calls", "and the other lists have %d items: the limit is %d per batch", n, limits.StatsItems)
 	}
+	if err := refusal.Check("caller_zone", limits.OptionalName(b.CallerZone)); err != nil {
+		return err
+	}
 	if b.Sequence == 0 {
 		if len(b.Exposures)+len(b.Audits)+len(b.Applied)+len(b.Open) > 0 {
 			return refusal.Field("sequence", "is 0: a batch without a sequence number may contain only calls")
@@ -110,6 +113,7 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 	}
 	for _, items := range one.items {
 		items.calls, items.abandoned = attributed(items.calls, by), attributed(items.abandoned, by)
+		items.zone = b.CallerZone
 		one.size += r.cost(items)
 		one.urgent = one.urgent || r.measured(items.service)
 	}

@@ -37,6 +37,7 @@ type rolloutCounter interface {
 type stats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        []*donav1.Exposure
+	zone             string // the caller's
 }
 
 func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) }
@@ -45,6 +46,7 @@ func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.expo
 type mergedStats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        map[sighting]uint64
+	zones            zoneCalls
 	due              time.Time // when they must leave the buffer; zero for the next flush
 }
 
@@ -53,6 +55,7 @@ func (m *mergedStats) size() int { return len(m.calls) + len(m.abandoned) + len(
 func (m *mergedStats) add(parts []stats) {
 	for _, s := range parts {
 		m.calls, m.abandoned = append(m.calls, s.calls...), append(m.abandoned, s.abandoned...)
+		m.zones.add(s.zone, s.calls)
 		for _, e := range s.exposures {
 			increment(&m.exposures, sighting{seenIn(e), e.UnixMs / 1000}, uint64(max(e.Count, 1)))
 		}
@@ -84,6 +87,9 @@ func (r *Reports) statsKeys(service string, s *mergedStats) (keys []string) {
 			flags[e.flag] = true
 			keys = append(keys, flagKey(service, e.flag), exposureKey(service, e.flag))
 		}
+	}
+	if len(s.zones) > 0 {
+		keys = append(keys, zonesKey(service))
 	}
 	if r.rollouts != nil {
 		keys = append(keys, r.rollouts.ReportKeys(service, slices.Collect(maps.Keys(variants)))...)
@@ -125,6 +131,9 @@ func (r *Reports) writeFetchedStats(tx store.Tx, service string, s *mergedStats)
 		} else {
 			r.measuring.Delete(service)
 		}
+	}
+	if err := s.zones.write(tx, service); err != nil {
+		return 0, err
 	}
 	return dropped, addExposures(tx, service, s.exposures, wall)
 }

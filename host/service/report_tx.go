@@ -159,7 +159,7 @@ func ignoreDamage(err error) error {
 }
 
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
-	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures}
+	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures, zone: items.zone}
 	r.result.dropped += uint32(items.size() - kept.size())
 	kept.calls, kept.abandoned = s.heard(kept.calls), s.heard(kept.abandoned)
 	if items.audited > 0 || items.auditLost || gap > 0 {
