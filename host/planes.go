@@ -101,6 +101,7 @@ func (h *Host) wire() error {
 		Ended: func(tx store.Tx, service string, end rollout.End) error {
 			return deployments.RolloutEnded(tx, service, end)
 		},
+		CheckIdle: func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
 	})
 	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
 	deployments = delivery.New(delivery.Options{
