@@ -58,6 +58,8 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	}
 	logger := hclog.New(&hclog.LoggerOptions{Name: "plugins", Level: hclog.LevelFromString(s.LogLevel), Output: stderr})
 	o := plugins.Options{Logger: logger, HostVersion: startup.Version(), Builtins: builtinProbes(), Plugins: s.Plugins, Registerer: c.registry}
+	o.StateFile = stateFile(s)
+	o.InUse = func(ctx context.Context, id plugins.ID) ([]plugins.Instance, error) { return c.probes.inUse(ctx, id) }
 	if s.PluginDir != "" {
 		if o.Catalog, err = external.Open(external.Options{Dir: s.PluginDir, Logger: logger.Named("dir"), Named: files(o)}); err != nil {
 			return nil, err
@@ -134,6 +136,7 @@ func (c *checker) run(ctx context.Context) error {
 	life, end := context.WithCancel(context.Background())
 	defer end()
 	work.Go(func() { c.probes.watch(life) })
+	work.Go(func() { c.probes.watchSecrets(life, c.settings.SecretFiles, c.log) })
 	c.probes.await(ctx)
 	stop := context.AfterFunc(ctx, func() {
 		c.leaving.Store(true)

@@ -275,8 +275,8 @@ func (l *loader) plugin(n *yaml.Node, prefix string) (p Plugin) {
 			p.OverrideBuiltin = l.truth(value, key)
 		case "deadline":
 			d, err := units.Duration(v)
-			if err != nil || d < time.Millisecond || d > time.Minute {
-				l.add(l.at(value), key, "must be a duration between 1ms and 1m, got %q", short(v))
+			if err != nil || d < time.Millisecond || d > 30*time.Minute {
+				l.add(l.at(value), key, "must be a duration between 1ms and 30m, got %q", short(v))
 			}
 			p.Deadline = d
 		case "maxConcurrency":

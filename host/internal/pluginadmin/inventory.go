@@ -22,9 +22,9 @@ const (
 	skewEvery = 3
 )
 
-// Loops returns the loop that keeps Installed current.
+// Loops returns the loops that keep Installed and the plugins' secrets current.
 func (m *Manager) Loops() []loop.Loop {
-	return []loop.Loop{loop.New("plugin inventory", m.runInventory)}
+	return []loop.Loop{loop.New("plugin inventory", m.runInventory), loop.New("plugin secrets", m.watchSecrets)}
 }
 
 // Installed returns the latest inventory, or nil if there is none. It does not block.

@@ -17,6 +17,7 @@ type file struct {
 	dir     string
 	drain   time.Duration
 	plugins map[plugins.ID]plugins.PluginConfig
+	secrets SecretFiles
 }
 
 // readFile reads a file, none when it has no name.
@@ -65,8 +66,7 @@ func (f *file) readProbes(v strict.Value) {
 func (f *file) readSecrets(v strict.Value) map[string]string {
 	values := map[string]string{}
 	v.Entries(64, func(key string, v strict.Value) {
-		var err error
-		if values[key], err = config.ReadSecret(v, f.name).Resolve(); err != nil {
+		if err := f.secrets.resolve(config.ReadSecret(v, f.name), values, key); err != nil {
 			v.Refuse("%s", err)
 		}
 	})

@@ -30,6 +30,7 @@ type Settings struct {
 	AdminListen string // empty = nowhere
 	PluginDir   string // empty = built-in probes only
 	Plugins     map[plugins.ID]plugins.PluginConfig
+	SecretFiles *SecretFiles
 	DrainLimit  time.Duration
 	LogLevel    string
 
@@ -103,7 +104,8 @@ func (g *given) complete(auto bool) error {
 	if err != nil {
 		return err
 	}
-	g.Plugins, g.DrainLimit, g.PluginDir = f.plugins, f.drain, cmp.Or(g.PluginDir, f.dir)
+	g.SecretFiles, f.secrets.plugins = &f.secrets, f.plugins
+	g.Plugins, g.DrainLimit, g.PluginDir = f.secrets.Settings(), f.drain, cmp.Or(g.PluginDir, f.dir)
 	if !f.control.Plain {
 		g.TLS = &f.control
 	}
