@@ -111,6 +111,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		CanaryVariant: req.GetCanaryVariant(), StableVariant: req.GetStableVariant(),
 		StepIndex: req.GetStepIndex(), StepPercent: req.GetStepPercent(), StepStartedAt: req.GetStepStartedAt(),
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
+		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {

@@ -6,11 +6,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/internal/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -39,17 +43,16 @@ func (Analysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 
 func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
 	q := req.GetQuery()
-	values := map[string]string{
-		"service": req.GetService(), "canary": req.GetCanaryVariant(), "stable": req.GetStableVariant(), "rollout": req.GetRolloutId(),
-		"step": fmt.Sprint(req.GetStepIndex() + 1), "percent": fmt.Sprint(req.GetStepPercent()),
-		"requests": fmt.Sprint(req.GetCanary().GetRequests()), "errors": fmt.Sprint(req.GetCanary().GetErrors()),
-	}
+	values := placeholder.Values(req, time.Now())
 	cmd, err := command.Find(cmp.Or(c.Command, q.GetName()))
 	if err == nil {
 		_, err = cmd.Expand(values)
 	}
 	if err == nil {
 		_, err = cmd.Environment()
+	}
+	if err == nil {
+		err = checkNetworks(cmd, slices.Concat(req.GetCanaryAddresses(), req.GetStableAddresses()))
 	}
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
@@ -63,10 +66,30 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)
 	}
-	if result.Code == command.Warning && c.AllowWarning {
-		return reply(q, cmd, result, command.OK)
+	code := result.Code
+	if code == command.Warning && c.AllowWarning {
+		code = command.OK
 	}
-	return reply(q, cmd, result, result.Code)
+	r := reply(q, cmd, result, code)
+	if code != command.OK && result.Stderr != "" {
+		plugin.Logger(ctx).Warn("command failed", "command", cmd.Name, "service", req.GetService(), "exit_code", result.Code, "stderr", result.Stderr[max(0, len(result.Stderr)-maxLogged):])
+	}
+	return r
+}
+
+// maxLogged is how many bytes from the end of stderr are logged.
+const maxLogged = 4 << 10
+
+// checkNetworks keeps a command that was installed with --network from calling, and sending
+// its secrets to, endpoints elsewhere.
+func checkNetworks(cmd command.Command, addresses []string) error {
+	for _, address := range addresses {
+		parsed, _ := netip.ParseAddrPort(address) // no network contains a host name
+		if len(cmd.Networks) > 0 && !slices.ContainsFunc(cmd.Networks, func(n netip.Prefix) bool { return n.Contains(parsed.Addr().Unmap()) }) {
+			return fmt.Errorf("endpoint %s is outside the networks of command %s", address, cmd.Name)
+		}
+	}
+	return nil
 }
 
 // performanceValue finds the first value in Nagios performance data.
@@ -77,23 +100,27 @@ func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, 
 		Detail:   result.Summary(),
 		Evidence: fmt.Appendf(nil, "command %s (%s) exited with %d\n%s%s", cmd.Name, cmd.Digest, result.Code, result.Stdout, result.Stderr),
 	}
+	text := result.FirstLine()
+	if m := performanceValue.FindStringSubmatch(text); m != nil {
+		text = m[1]
+	}
+	value, err := strconv.ParseFloat(text, 64)
+	bounded, failed := !q.GetNoMaxValue() || q.GetHasMinValue(), code == command.Warning || code == command.Critical
 	switch {
-	case code == command.Warning, code == command.Critical:
+	case failed && (!bounded || err == nil):
 		r.Verdict = donav1.Verdict_VERDICT_BREACH
-	case code != command.OK:
+	case code != command.OK: // with a bound and no number, the measurement failed and not the canary
 		r.Verdict, r.BackendError = donav1.Verdict_VERDICT_MISSING, code != command.Unknown
-	case q.GetNoMaxValue() && !q.GetHasMinValue():
+		if cause := result.LastError(); cause != "" {
+			r.Detail = fmt.Sprintf("exit code %d: %s", result.Code, cause)
+		}
+	case !bounded:
 		r.Verdict = donav1.Verdict_VERDICT_PASS
+	case err == nil:
+		r.Value, r.HasValue = value, true
 	default:
-		text := result.FirstLine()
-		if m := performanceValue.FindStringSubmatch(text); m != nil {
-			text = m[1]
-		}
-		value, err := strconv.ParseFloat(text, 64)
-		if r.Value, r.HasValue = value, err == nil; err != nil {
-			r.Verdict = donav1.Verdict_VERDICT_MISSING
-			r.Detail = "the check has a bound, but the command printed no number; print one or set no_max_value: " + r.Detail
-		}
+		r.Verdict = donav1.Verdict_VERDICT_MISSING
+		r.Detail = "the check has a bound, but the command printed no number; print one or set no_max_value: " + r.Detail
 	}
 	return r
 }

@@ -26,6 +26,7 @@ type (
 		Index   uint32 `json:"index"`
 		Percent uint32 `json:"percent"`
 		Started string `json:"started,omitempty"` // RFC 3339
+		Seconds int64  `json:"seconds,omitempty"` // minimum duration
 	}
 	queryJSON struct {
 		Name  string   `json:"name"`
@@ -35,6 +36,7 @@ type (
 	}
 	windowJSON struct {
 		Variant   string        `json:"variant"`
+		Addresses []string      `json:"addresses,omitempty"`
 		Requests  uint64        `json:"requests"`
 		Errors    uint64        `json:"errors"`
 		Latencies []latencyJSON `json:"latencies"`
@@ -54,11 +56,12 @@ func body(req *pluginv1.EvaluateRequest) ([]byte, error) {
 	}
 	b := question{
 		Version: version, Rollout: req.GetRolloutId(), Service: req.GetService(),
-		Step:   stepJSON{Index: req.GetStepIndex(), Percent: req.GetStepPercent()},
+		Step:   stepJSON{Index: req.GetStepIndex(), Percent: req.GetStepPercent(), Seconds: req.GetStepDuration().GetSeconds()},
 		Query:  queryJSON{Name: q.GetName(), Query: q.GetQuery()},
 		Canary: windowOf(req.GetCanaryVariant(), req.GetCanary()),
 		Stable: windowOf(req.GetStableVariant(), req.GetStable()),
 	}
+	b.Canary.Addresses, b.Stable.Addresses = req.GetCanaryAddresses(), req.GetStableAddresses()
 	if at := req.GetStepStartedAt(); at != nil {
 		b.Step.Started = at.AsTime().Format(time.RFC3339Nano)
 	}

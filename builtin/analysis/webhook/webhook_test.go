@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -183,14 +184,16 @@ func TestRequest(t *testing.T) {
 	defer s.Close()
 	t.Setenv("WEBHOOK_HOSTS", "example.org, "+strings.ToUpper(strings.TrimPrefix(s.URL, "http://")))
 	c := webhook.Config{URL: s.URL + "/judge", Headers: map[string]string{"authorization": "WEBHOOK_TOKEN"}}
-	if r := evaluate(t, c, request()); r.Value != 1 {
+	req := request()
+	req.CanaryAddresses, req.StableAddresses, req.StepDuration = []string{"10.0.0.7:8080"}, []string{"10.0.0.5:8080"}, durationpb.New(30*time.Second)
+	if r := evaluate(t, c, req); r.Value != 1 {
 		t.Fatal(r)
 	}
 	want := `{"version":1,"rollout":"r1","service":"checkout",` +
-		`"step":{"index":2,"percent":25,"started":"2023-11-14T22:13:20.123Z"},` +
+		`"step":{"index":2,"percent":25,"started":"2023-11-14T22:13:20.123Z","seconds":30},` +
 		`"query":{"name":"carts","query":"abandoned","max_value":0.5},` +
-		`"canary":{"variant":"v2","requests":40,"errors":2,"latencies":[{"up_to_us":1000,"count":30},{"up_to_us":2000,"count":40}]},` +
-		`"stable":{"variant":"v1","requests":120,"errors":1,"latencies":[]}}`
+		`"canary":{"variant":"v2","addresses":["10.0.0.7:8080"],"requests":40,"errors":2,"latencies":[{"up_to_us":1000,"count":30},{"up_to_us":2000,"count":40}]},` +
+		`"stable":{"variant":"v1","addresses":["10.0.0.5:8080"],"requests":120,"errors":1,"latencies":[]}}`
 	if got != want || kind != "application/json" || token != "Bearer s3cret" {
 		t.Errorf("sent %s (%s, %s)\nwant %s", got, kind, token, want)
 	}

@@ -10,10 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/runner"
@@ -33,10 +35,15 @@ const (
 	maxOutput = 80 << 10
 	// pipeGrace is how long to read output that a background child keeps open.
 	pipeGrace = 200 * time.Millisecond
+	// termGrace is the time between SIGTERM and SIGKILL for a command that is cancelled.
+	termGrace = 3 * time.Second
+	// returnGrace is how much of that Run waits for. A host treats a plugin that answers much
+	// later than its deadline as stuck.
+	returnGrace = 100 * time.Millisecond
 )
 
 // safeValue cannot be an option, a path or shell syntax, even in a careless script.
-var safeValue = regexp.MustCompile(`^(?:[A-Za-z0-9:][A-Za-z0-9._:+-]{0,300}|\[[0-9a-f:.]+\]:\d+|)$`)
+var safeValue = regexp.MustCompile(`^(?:[A-Za-z0-9:][A-Za-z0-9._:+-]{0,300}|\[[0-9A-Fa-f:.]+\]:\d+|)$`)
 
 // A Command is ready to run.
 type Command struct {
@@ -50,7 +57,11 @@ func Find(name string) (c Command, err error) {
 	if path == "" {
 		return c, errors.New("commands require a plugin directory; set plugins.dir")
 	}
-	if c.dir, err = external.Open(external.Options{Dir: path}); err == nil {
+	o := external.Options{Dir: path}
+	if managed := os.Getenv(plugins.ManagedDirEnv); managed != "" {
+		o.Managed, _ = external.Open(external.Options{Dir: managed}) // local commands work without it
+	}
+	if c.dir, err = external.Open(o); err == nil {
 		c.Command, err = c.dir.Command(name)
 	}
 	return c, err
@@ -59,20 +70,23 @@ func Find(name string) (c Command, err error) {
 // Expand returns the command's arguments with their placeholders replaced.
 func (c Command) Expand(values map[string]string) (args []string, err error) {
 	for name, value := range values {
-		if !safeValue.MatchString(value) {
+		parts := []string{value}
+		if strings.HasSuffix(name, "_addresses") {
+			parts = strings.Split(value, " ")
+		}
+		if slices.ContainsFunc(parts, func(part string) bool { return !safeValue.MatchString(part) }) {
 			return nil, fmt.Errorf("%s %.64q cannot be passed to a command: it must start with a letter or digit and contain only those and ._:+-", name, value)
 		}
 	}
 	for _, arg := range c.Args {
-		args = append(args, external.Placeholder.ReplaceAllStringFunc(arg, func(match string) string {
-			value, ok := values[strings.Trim(match, "{}")]
-			if !ok {
-				err = fmt.Errorf("command %s uses %s, which this kind of check does not provide", c.Name, match)
-			}
-			return value
-		}))
+		expanded, unknown := placeholder.Expand(arg, values, nil)
+		// Older versions installed other text in braces as a literal argument.
+		if match := external.Placeholder.FindString(expanded); unknown != nil && match != "" {
+			return nil, fmt.Errorf("command %s uses %s, which this kind of check does not provide", c.Name, match)
+		}
+		args = append(args, expanded)
 	}
-	return args, err
+	return args, nil
 }
 
 // Environment returns the variables that the command inherits from the plugin.
@@ -97,9 +111,15 @@ type Result struct {
 // FirstLine is the first line of stdout that is not blank.
 func (r Result) FirstLine() string { return firstLine(r.Stdout) }
 
+// LastError is the last line of stderr that is not blank. A traceback has its cause there.
+func (r Result) LastError() string {
+	text := strings.TrimSpace(r.Stderr)
+	return strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:])
+}
+
 // Summary is the exit code and status line, without Nagios performance data.
 func (r Result) Summary() string {
-	status := performanceData.ReplaceAllString(cmp.Or(r.FirstLine(), firstLine(r.Stderr)), "")
+	status := performanceData.ReplaceAllString(cmp.Or(r.FirstLine(), r.LastError()), "")
 	return strings.TrimSuffix(fmt.Sprintf("exit code %d: %s", r.Code, status), ": ")
 }
 
@@ -111,8 +131,34 @@ func firstLine(s string) string {
 }
 
 // Run runs a verified copy of the command without a shell, and kills its process group
-// when it exits or ctx ends. values become placeholders and DONA_CHECK_* variables.
+// when it exits. values become placeholders and DONA_CHECK_* variables. When ctx ends, the
+// group gets SIGTERM and time to clean up, which may continue after Run has returned.
 func (c Command) Run(ctx context.Context, values map[string]string) (Result, error) {
+	var result Result
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		result, err = c.run(ctx, values)
+	}()
+	select {
+	case <-done:
+		return result, err
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+		return result, err
+	case <-time.After(returnGrace):
+		return Result{}, c.timeout(ctx)
+	}
+}
+
+func (c Command) timeout(ctx context.Context) error {
+	return fmt.Errorf("timeout: command %s did not finish: %w", c.Name, ctx.Err())
+}
+
+func (c Command) run(ctx context.Context, values map[string]string) (Result, error) {
 	args, err := c.Expand(values)
 	if err != nil {
 		return Result{}, err
@@ -140,7 +186,7 @@ func (c Command) Run(ctx context.Context, values map[string]string) (Result, err
 		path = program.Name()
 	}
 	for {
-		cmd := exec.CommandContext(ctx, path, args...)
+		cmd := exec.Command(path, args...)
 		cmd.Args[0], cmd.Dir, cmd.Env = c.Program, private, runner.Environment(private, "info", env)
 		cmd.ExtraFiles = []*os.File{program}
 		// A concurrent fork briefly keeps a fresh copy open for writing.
@@ -155,19 +201,29 @@ func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
 	var stdout, stderr capped
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, pipeGrace
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	if ctx.Err() != nil {
+		return Result{}, c.timeout(ctx)
+	}
 	if err := cmd.Start(); err != nil {
 		return Result{}, fmt.Errorf("cannot start command %s or its interpreter: %w", c.Name, err)
 	}
-	err := cmd.Wait()
-	_ = cmd.Cancel()
-	switch {
-	case cmd.ProcessState != nil && cmd.ProcessState.Exited():
+	signal := func(s syscall.Signal) (delivered bool) { return syscall.Kill(-cmd.Process.Pid, s) == nil }
+	defer signal(syscall.SIGKILL)
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	select {
+	case err := <-exited:
+		if cmd.ProcessState == nil || !cmd.ProcessState.Exited() {
+			return Result{}, fmt.Errorf("command %s: %w", c.Name, err)
+		}
 		return Result{Code: cmd.ProcessState.ExitCode(), Stdout: string(stdout), Stderr: string(stderr)}, nil
-	case ctx.Err() != nil:
-		return Result{}, fmt.Errorf("timeout: command %s did not finish: %w", c.Name, ctx.Err())
+	case <-ctx.Done(): // the exit code of a signal handler is not a result
+		signal(syscall.SIGTERM)
+		for end := time.Now().Add(termGrace); signal(0) && time.Now().Before(end); {
+			time.Sleep(10 * time.Millisecond)
+		}
+		return Result{}, c.timeout(ctx)
 	}
-	return Result{}, fmt.Errorf("command %s: %w", c.Name, err)
 }
 
 // capped keeps the beginning of a stream and discards the rest.

@@ -1,0 +1,73 @@
+package builtin_test
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/analysis"
+	"github.com/dodona-project/dodona/plugins/external"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+func TestAnalysisCommands(t *testing.T) {
+	dir := commandDir(t)
+	h := startHostWith(t, plugins.Options{Catalog: dir})
+	await(t, h, plugins.KindAnalysis, "exec")
+	evaluate := func(ctx context.Context, bounded bool) string {
+		m, err := analysis.New(h).Evaluate(ctx, "exec", &pluginv1.EvaluateRequest{
+			Query:           &donav1.AnalysisQuery{Name: "c", MaxValue: 1, NoMaxValue: !bounded, TimeoutMs: 1_800_000},
+			CanaryAddresses: []string{"127.0.0.1:1", "[::1]:2"}, StableAddresses: []string{"127.0.0.1:3"},
+			StepStartedAt: timestamppb.New(time.Unix(1000, 0)), StepDuration: durationpb.New(time.Minute),
+		})
+		return fmt.Sprintln(m.Verdict, m.Detail, err)
+	}
+	const traceback = `echo 'Traceback (most recent call last):' >&2; echo 'URLError: refused' >&2; exit 1`
+	loopback4 := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	for _, c := range []struct {
+		script   string
+		bounded  bool
+		networks []netip.Prefix
+		want     string
+	}{
+		{traceback, true, nil, "MISSING exit code 1: URLError: refused"},
+		{"echo connecting; " + traceback, true, nil, "MISSING exit code 1: URLError: refused"},
+		{"echo 7; " + traceback, true, nil, "BREACH"},
+		{traceback, false, nil, "BREACH exit code 1: URLError: refused"},
+		{`echo "$1,$DONA_CHECK_CANARY_ADDRESSES,$DONA_CHECK_FROM,$DONA_CHECK_STEP_SECONDS"`, false, nil, "PASS exit code 0: 127.0.0.1:3,127.0.0.1:1 [::1]:2,1000,60"},
+		{"true", false, loopback4, "MISSING endpoint [::1]:2 is outside the networks"},
+	} {
+		installScript(t, dir, c.script, external.Command{Name: "c", Args: []string{"{{ stable_address }}"}, Networks: c.networks})
+		if got := evaluate(t.Context(), c.bounded); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.script, got, c.want)
+		}
+	}
+
+	// A cancelled script can clean up, and the exit code of its trap is not a pass.
+	marks := t.TempDir()
+	awaitMark := func(name string) {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+			if _, err := os.Stat(filepath.Join(marks, name)); err == nil {
+				return
+			}
+		}
+		t.Errorf("the script has not %s", name)
+	}
+	installScript(t, dir, `trap 'sleep 0.3; : >"$1/cleaned"; exit 0' TERM; : >"$1/started"; while :; do sleep 1; done`, external.Command{Name: "c", Args: []string{marks}})
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() { awaitMark("started"); cancel() }()
+	if got := evaluate(ctx, false); strings.Contains(got, "PASS") {
+		t.Errorf("a cancelled script gives %s", got)
+	}
+	awaitMark("cleaned")
+}
