@@ -106,10 +106,18 @@ type Query struct {
 	initialDelay time.Duration
 	failureLimit uint32
 	firstStep    int
+	when         donav1.AnalysisQuery_When
+	advisory     bool
 }
 
-// fresh is how long ago an answer may have been asked for and still count.
-func (q Query) fresh() time.Duration { return max(5*time.Second, 2*q.Timeout) + q.interval }
+// fresh is how long after the start of a measurement the next result is expected. Only the
+// result of a check that runs once remains valid for longer.
+func (q Query) fresh() time.Duration {
+	if q.once() {
+		return 5 * time.Second
+	}
+	return max(5*time.Second, 2*q.Timeout) + q.interval
+}
 
 func (q Query) bound() string {
 	switch {
@@ -134,7 +142,11 @@ type Result struct {
 	Took    Measurement
 
 	host  string // that measured
-	final bool   // the first measurement after the step's time was up; not stored
+	final bool   // the step may be waiting for it; not stored
+
+	// A later run of a check that runs once, if one is in flight.
+	runningSince time.Time // wall clock
+	runningOn    string    // host
 }
 
 // Measurement is a provider's answer after the plugin boundary checked its
@@ -173,6 +185,9 @@ type Check struct {
 	delayed       bool // within its initial delay
 	pending       bool // no result in this step yet
 	needsBaseline bool // undecidable until stable receives traffic
+	advisory      bool // recorded, but without effect
+
+	runningSince time.Time // wall clock; zero unless a check that runs once is in flight
 }
 
 // with returns the check with another verdict.
@@ -184,6 +199,7 @@ func (c Check) with(verdict Verdict, format string, args ...any) Check {
 // proto is the check as the record and status carry it.
 func (c Check) proto() *donav1.AnalysisResult {
 	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider, Bound: c.Bound, HasValue: c.HasValue}
+	r.Advisory, r.RunningSinceUnix = c.advisory, toMS(c.runningSince)/1000
 	if !c.Began.IsZero() {
 		r.CheckedUnix, r.HostId = c.Result.Wall.Unix(), c.Result.host
 		if len(c.Result.Took.Evidence) > 0 {
@@ -197,24 +213,24 @@ func (c Check) proto() *donav1.AnalysisResult {
 // judge turns the newest result of a query into a check. Only an answer that
 // was asked for in this step and not long ago counts.
 func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
-	c := Check{Name: q.Name, Provider: q.Provider, Verdict: Missing, Bound: q.bound(), Result: r}
+	c := Check{Name: q.Name, Provider: q.Provider, Verdict: Missing, Bound: q.bound(), Result: r, advisory: q.advisory}
 	switch {
 	case r.Began.IsZero():
 		c.Detail, c.pending = "not measured yet", true
 		return c
-	case r.Rollout != rollout || r.Step != step:
+	case r.Rollout != rollout || r.Step != step && q.when != beforeTraffic:
 		c.Result = Result{}
 		c.Detail, c.pending = "stale: measured in another step", true
 		return c
 	}
 	c.Began = r.Began
 	// An error remains the reason while the query backs off.
-	if age := now.Sub(r.Began); age > q.fresh() && r.Took.Verdict != Missing {
+	if age := now.Sub(r.Began); age > q.fresh() && r.Took.Verdict != Missing && !q.once() {
 		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 		return c
 	}
 	c.Verdict, c.Detail = q.compare(r.Took)
-	c.noData = c.Verdict == Missing
+	c.noData = c.Verdict == Missing && !q.advisory
 	if v := r.Took.Value; r.Took.HasValue && !math.IsNaN(v) && !math.IsInf(v, 0) {
 		c.Value, c.HasValue = v, true
 		if c.Verdict != Missing && (q.HasMin || q.HasMax) && q.Provider != sequentialProvider && !slices.Contains(strings.Fields(c.Detail), number(v)) {

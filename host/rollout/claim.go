@@ -44,17 +44,30 @@ func loadResults(tx store.ReadTx, service string, r *statev1.Rollout) ([]Result,
 		if err != nil {
 			return nil, err
 		}
-		if m := run.Result; m != nil {
-			results[i] = Result{
-				Rollout: r.GetId(), Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId,
-				Took: Measurement{
-					Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
-					State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
-				},
-			}
-		}
+		results[i] = resultOf(run, tx.Now())
 	}
 	return results, nil
+}
+
+func resultOf(run *statev1.QueryRun, now time.Time) (r Result) {
+	if m := run.Result; m != nil {
+		r = Result{
+			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId,
+			Took: Measurement{
+				Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
+				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+			},
+		}
+	}
+	if toMS(now) < run.DueMs {
+		r.runningSince, r.runningOn = fromMS(run.RunningUnixMs), run.Owner
+	}
+	return r
+}
+
+// owns reports whether this host still has the claim under which it began a result.
+func (c *Controller) owns(run *statev1.QueryRun, claimed Result) bool {
+	return run.Owner == c.o.HostID && run.ClaimedMs == toMS(claimed.Began)
 }
 
 func (r Result) stored() *statev1.QueryResult {
@@ -103,11 +116,14 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		if run, err = loadRun(tx, key); err != nil {
 			return err
 		}
-		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !running(&r) {
+		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
 			return err
 		}
 		s, err := stateOf(&r)
-		if err != nil || !s.due(q, tx.Now()) || !c.mayClaim(run, s.timeUp, tx.Now()) {
+		if q.once() {
+			s.timeUp = time.Time{} // it has no final measurement
+		}
+		if err != nil || !s.due(q, tx.Now()) || s.settled(q, resultOf(run, tx.Now())) || !c.mayClaim(run, s.timeUp, tx.Now()) {
 			return err
 		}
 		state := run.Result.GetState()
@@ -115,15 +131,18 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			state = kept[key.query] // from a host that does not share results
 		}
 		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
-		result.final = run.ClaimedMs < toMS(s.timeUp)
+		result.final = q.once() || run.ClaimedMs < toMS(s.timeUp)
 		result.Took.State = state
 		if len(state) == 0 && run.Owner == c.o.HostID {
 			state = local
 		}
 		req, err = c.request(tx, key, &r, state)
+		if q.once() && c.fleet != nil && len(req.GetCanaryAddresses()) == 0 {
+			req = nil // a test that loops over no address would pass
+		}
 		return err
 	})
-	if err != nil || req == nil {
+	if err != nil || req == nil || q.once() && !c.reserveTest(key, q) {
 		return nil, result, err
 	}
 	won := false
@@ -134,7 +153,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			return err
 		}
 		if next.Result == nil { // do not recreate the record of a rollout that just ended
-			if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !running(&r) {
+			if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
 				return err
 			}
 		}
@@ -142,6 +161,9 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		case unavailable == nil:
 			won = true
 			next.Owner, next.ClaimedMs, next.DueMs = c.o.HostID, toMS(result.Began), toMS(tx.Now().Add(q.Timeout+slack+minRetry))
+			if q.once() {
+				next.DueMs, next.RunningUnixMs = toMS(tx.Now().Add(claimTTL)), toMS(result.Wall)
+			}
 			next.EarliestMs = next.DueMs
 		case last.GetHostId() == c.o.HostID || tx.Now().Sub(fromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(fromMS(next.DueMs)) > 3*c.o.Tick:
 			// No host is measuring: report why, and leave the claim open.
@@ -169,14 +191,16 @@ func (c *Controller) unavailable(provider string, cause error) string {
 func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result Result) (wait time.Duration, err error) {
 	err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		run, err := loadRun(tx, key)
-		if err != nil || run.Owner != c.o.HostID || run.ClaimedMs != toMS(result.Began) {
+		if err != nil || !c.owns(run, result) {
 			return err // the claim expired or the rollout ended
 		}
-		if run.Failures++; !result.Took.failed {
+		if run.Failures++; q.once() && q.conclusive(result.Took) || !q.once() && !result.Took.failed {
 			run.Failures = 0
 		}
 		wait = result.Took.RetryAfter
-		if run.Failures > promptRetries {
+		if run.RunningUnixMs = 0; q.once() && run.Failures > 0 {
+			wait = max(wait, min(maxTestBackoff, stopTime<<min(run.Failures-1, 5)))
+		} else if run.Failures > promptRetries {
 			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))
 		}
 		regular := max(wait, minRetry, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,9 +12,11 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/placeholder"
 )
 
 const (
@@ -34,18 +37,19 @@ type evalKey struct {
 
 // evaluator asks one query, never twice at a time. Guarded by Controller.mu.
 type evaluator struct {
-	busy bool
-	due  time.Time // not asked again before; by this process's monotonic clock
+	busy    bool
+	testing bool      // busy with a check that runs once
+	due     time.Time // not asked again before; by this process's monotonic clock
 
 	// The plugin's last state, and whether it contains a secret. Used only while busy.
 	state   []byte
 	private bool
 }
 
-// evaluate starts every query of a running step that is due.
+// evaluate starts every query of a live rollout that is due.
 func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Rollout) {
 	s, err := stateOf(r)
-	if err != nil || !s.inStep() {
+	if err != nil {
 		return
 	}
 	c.mu.Lock()
@@ -93,7 +97,7 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		e.busy, e.due = false, time.Now().Add(wait)
+		e.busy, e.testing, e.due = false, false, time.Now().Add(wait)
 	}()
 	req, result, err := c.claim(ctx, key, q, e.state)
 	if err != nil {
@@ -102,7 +106,14 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	if err != nil || req == nil {
 		return
 	}
-	result.Took, err = c.call(ctx, req, q.Timeout)
+	callCtx, release := ctx, func() {}
+	if q.once() {
+		callCtx, release = c.holdClaim(ctx, key, q, result)
+	}
+	if result.Took, err = c.call(callCtx, req, q.Timeout); err != nil {
+		err = cmp.Or(context.Cause(callCtx), err)
+	}
+	release()
 	if ctx.Err() != nil {
 		return
 	}
@@ -135,13 +146,31 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
 		StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
 		Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
-		State: state,
+		State: state, StepDuration: durationpb.New(plan.duration(int(r.GetStepIndex()))),
+	}
+	if !running(r) { // before the first step
+		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(fromMS(r.GetCreatedMs()).Sub(tx.Now())))
+	}
+	if q.GetProvider() != sequentialProvider {
+		if req.CanaryAddresses, err = c.addresses(tx, key.service, plan.Canary); err != nil {
+			return nil, err
+		}
+		if req.StableAddresses, err = c.addresses(tx, key.service, plan.Stable); err != nil {
+			return nil, err
+		}
 	}
 	// Open streams count as served requests, unless they would hide failures.
 	if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
 		w.Requests += traffic.canaryOpen.streams()
 	}
+	c.expandQuery(req)
 	return req, nil
+}
+
+// expandQuery replaces the placeholders in the query text. Only a rollout that an older
+// host started can have unknown ones, and its plugin still gets those as they are.
+func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
+	req.Query.Query, _ = placeholder.Expand(req.Query.Query, placeholder.Values(req, c.o.WallClock()), nil)
 }
 
 // call asks the provider, for no longer than the query's own timeout and slack.

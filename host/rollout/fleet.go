@@ -1,21 +1,27 @@
 package rollout
 
 import (
+	"cmp"
+	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/store"
 )
 
 // fleetReader is the optional part of a Service. The host's service plane
-// implements it; without it, crashes, regions and flags are not considered.
+// implements it; without it, crashes, addresses, regions and flags are not considered.
 type fleetReader interface {
 	Crashes(tx store.ReadTx, service string) (*statev1.Crashes, error)
 	EligibleRegions(tx store.ReadTx, service, variant string) ([]string, error)
 	FlagsRoutingTo(tx store.ReadTx, service, variant string) ([]string, error)
+	Instances(tx store.ReadTx, service, variant string) ([]*statev1.EndpointState, error)
+	Policy(tx store.ReadTx, service string) (*donav1.ServicePolicy, error)
 }
 
 // fleet is the availability of both variants. The zero value is healthy.
@@ -26,14 +32,34 @@ type fleet struct {
 	crashes      uint32
 	disconnected int       // canary endpoints that may still turn out to have crashed
 	drained      time.Time // the canary's last graceful departure, unless it crashed later
+	lastCrash    string    // the latest known cause, such as an exit status
+
+	stableEndpoints int    // eligible ones
+	starting        int    // canary endpoints whose health check has not passed yet
+	startupCause    string // why the check of one of them fails
+	neverHealthy    bool   // one has been starting for the whole progress deadline
+}
+
+func (f fleet) crashNote() string {
+	if f.lastCrash == "" {
+		return ""
+	}
+	return "; last crash: " + f.lastCrash
+}
+
+func (f fleet) startupNote() string {
+	if f.starting == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; %d not healthy yet: %s", f.starting, f.startupCause)
 }
 
 // sameIncident is how close crashes must be to count once, as when a node fails.
 const sameIncident = time.Second
 
 func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollout, p Plan) (f fleet, err error) {
-	stable, err := c.o.Service.LegalEndpoints(tx, service, p.Stable)
-	f.stableDown = stable == 0
+	f.stableEndpoints, err = c.o.Service.LegalEndpoints(tx, service, p.Stable)
+	f.stableDown = f.stableEndpoints == 0
 	if err != nil || c.fleet == nil {
 		return f, err
 	}
@@ -49,12 +75,37 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)
 	})
 	log, err := c.fleet.Crashes(tx, service)
-	since := r.GetStepStartedMs()
-	if started := r.GetStepsStartedMs(); len(started) > 0 {
-		since = started[0]
+	if err != nil {
+		return f, err
 	}
-	f.countCrashes(log, p, since, tx.Now(), goneBeats*c.o.Heartbeat)
-	return f, err
+	f.countCrashes(log, p, cmp.Or(r.GetCrashesSinceMs(), r.GetCreatedMs()), tx.Now(), goneBeats*c.o.Heartbeat)
+	for _, e := range log.GetStarting() {
+		if e.GetVariant() == p.Canary {
+			f.starting, f.startupCause = f.starting+1, line(e.GetDetail())
+			f.neverHealthy = f.neverHealthy || tx.Now().Sub(fromMS(e.GetAtMs())) >= p.deadline()
+		}
+	}
+	return f, nil
+}
+
+// maxAddresses keeps a variant's addresses within the size of an environment variable.
+const maxAddresses = 256
+
+// addresses lists the eligible endpoints of a variant.
+func (c *Controller) addresses(tx store.ReadTx, service, variant string) (addresses []string, err error) {
+	if c.fleet == nil {
+		return nil, nil
+	}
+	policy, policyErr := c.fleet.Policy(tx, service)
+	endpoints, err := c.fleet.Instances(tx, service, variant)
+	regions := policy.GetResidency().GetAllowedRegions()
+	for _, e := range endpoints {
+		eligible := !e.GetDraining() && !e.GetOut() && (len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion()))
+		if host, port, err := net.SplitHostPort(e.GetEndpoint().GetAddress()); err == nil && eligible && len(addresses) < maxAddresses {
+			addresses = append(addresses, net.JoinHostPort(host, port)) // only IPv6 keeps its brackets
+		}
+	}
+	return addresses, cmp.Or(policyErr, err)
 }
 
 // countCrashes counts the canary's crashes since a time. A lost connection counts
@@ -73,6 +124,9 @@ func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, sinceMS int64, now ti
 		shared := p.compares() && slices.ContainsFunc(log.GetCrashes(), func(other *statev1.Crash) bool {
 			return other.GetVariant() == p.Stable && fromMS(other.GetAtMs()).Sub(at).Abs() <= grace
 		})
+		if !shared {
+			f.lastCrash = cmp.Or(line(crash.GetDetail()), f.lastCrash)
+		}
 		switch {
 		case shared:
 		case now.Sub(at) < grace && (crash.GetInstanceId() != 0 || p.compares()):

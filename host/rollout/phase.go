@@ -8,7 +8,7 @@ type Phase uint8
 // The phases of a rollout. The first four are live: ticks and operators move
 // them. The others are ends.
 const (
-	Pending     Phase = iota + 1 // waits for a legal canary endpoint; the canary has weight 0
+	Pending     Phase = iota + 1 // waits for canary endpoints and before-traffic checks; the canary has weight 0
 	Progressing                  // a step serves its dwell
 	Holding                      // dwell served, evidence missing
 	Paused                       // an operator froze the dwell; a breach still acts

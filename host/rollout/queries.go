@@ -1,7 +1,9 @@
 package rollout
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -19,12 +21,26 @@ func (s State) delayLeft(q Query, at time.Time) time.Duration {
 	return max(0, fromMS(s.stepsStarted[q.firstStep]).Add(q.initialDelay).Sub(at))
 }
 
+// applies reports whether the rollout has any use for a new result of q.
+func (s State) applies(q Query) bool {
+	if !s.Phase.Live() || s.deferred != 0 {
+		return false
+	}
+	if s.inStep() {
+		return s.Step >= q.firstStep && !q.gatesTraffic()
+	}
+	return q.when == beforeTraffic
+}
+
 // due reports whether a query should be measured now.
 func (s State) due(q Query, now time.Time) bool {
+	if q.when == beforeTraffic {
+		return s.applies(q) && (s.inStep() || s.readyForTests)
+	}
 	if age := now.Sub(s.StepStarted); age >= 0 && age < minWindow { // negative if the clock was set back
 		return false
 	}
-	return s.deferred == 0 && s.Step >= q.firstStep && s.delayLeft(q, now) == 0
+	return s.applies(q) && s.delayLeft(q, now) == 0
 }
 
 // noteTimeUp records the first tick at which the step's duration has been served.
@@ -37,11 +53,11 @@ func (s *State) noteTimeUp(now time.Time) {
 	}
 }
 
-// measuredToEnd reports whether every query of the step has a result that was requested
-// after the step's time was up. An earlier result does not cover the whole step.
+// measuredToEnd reports whether every continuous, deciding query has a result that was
+// requested after the step's time was up. An earlier result does not cover the whole step.
 func (s State) measuredToEnd(results []Result) bool {
 	for i, q := range s.Plan.Queries {
-		if s.Step >= q.firstStep && (s.timeUp.IsZero() || i >= len(results) || results[i].Began.Before(s.timeUp)) {
+		if s.Step >= q.firstStep && !q.once() && !q.advisory && (s.timeUp.IsZero() || i >= len(results) || results[i].Began.Before(s.timeUp)) {
 			return false
 		}
 	}
@@ -55,6 +71,14 @@ func (s State) firstResultsPending(missing []Check, now time.Time) bool {
 		return false
 	}
 	return slices.ContainsFunc(s.Plan.Queries, func(q Query) bool { return now.Sub(s.timeUp) <= q.fresh()-q.interval })
+}
+
+// countBreach counts one breach per measurement, although several ticks and hosts see it.
+func countBreach(failed *statev1.QueryFailures, c Check) *statev1.QueryFailures {
+	if c.Verdict != Breach || c.Began.Sub(fromMS(failed.GetLastMs())) < minRetry {
+		return failed
+	}
+	return &statev1.QueryFailures{Count: failed.GetCount() + 1, LastMs: toMS(c.Began)}
 }
 
 // queryChecks evaluates the newest result of each query, and returns the updated
@@ -71,25 +95,48 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		}
 		c := q.judge(r, s.ID, s.Step, now)
 		switch left := s.delayLeft(q, now); {
+		case q.gatesTraffic() && s.inStep() && c.Verdict != Pass:
+			c = c.with(Pass, "skipped by an operator")
+			c.noData = false
 		case s.Step < q.firstStep:
 			c = c.with(Pass, "skipped until step %d", q.firstStep+1)
 		case left > 0:
 			c = c.with(Missing, "initial delay: %s left", left.Round(time.Second))
 			c.delayed = true
 		case q.Provider == sequentialProvider:
-			c = s.adjustSequential(c, e)
-		case c.Verdict == Breach && q.failureLimit > 0:
-			// Several ticks and hosts see the same breach: count one per interval.
-			if r.Began.Sub(fromMS(failed.GetLastMs())) >= minRetry {
-				failed = &statev1.QueryFailures{Count: failed.GetCount() + 1, LastMs: toMS(r.Began)}
+			c = s.waiveWithoutTraffic(s.adjustSequential(c, e), e)
+		case q.advisory:
+			// The count keeps a transient breach visible in the step's audit entry.
+			if failed = countBreach(failed, c); failed.GetCount() > 0 && !q.once() {
+				c.Detail += fmt.Sprintf("; breaches in this step: %d", failed.GetCount())
 			}
+		case c.Verdict == Breach && q.failureLimit > 0:
+			failed = countBreach(failed, c)
 			verdict := Missing
 			if failed.GetCount() > q.failureLimit {
 				verdict = Breach
 			}
 			c = c.with(verdict, "failure %d, %d tolerated: %s", failed.GetCount(), q.failureLimit, c.Detail)
 		}
+		if c.Verdict == Missing && !r.runningSince.IsZero() {
+			earlier := "; the last attempt: " + c.Detail
+			if c.pending {
+				earlier = ""
+			}
+			c.runningSince, c.Detail = r.runningSince, fmt.Sprintf("running on host %s, for at most %s%s", r.runningOn, q.Timeout, earlier)
+		}
 		checks, counted = append(checks, c), append(counted, failed)
 	}
 	return checks, counted
+}
+
+// advisoryResults summarizes the advisory checks for an audit entry.
+func advisoryResults(checks []Check) string {
+	var parts []string
+	for _, c := range checks {
+		if c.advisory {
+			parts = append(parts, fmt.Sprintf("%s: %s (%s)", c.Name, c.Verdict, c.Detail))
+		}
+	}
+	return strings.Join(parts, "; ")
 }

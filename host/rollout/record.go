@@ -45,10 +45,13 @@ func providerOf(q *donav1.AnalysisQuery) string {
 }
 
 func timeoutOf(q *donav1.AnalysisQuery) time.Duration {
-	if q.GetTimeoutMs() == 0 {
-		return defaultTimeout
+	switch {
+	case q.GetTimeoutMs() != 0:
+		return time.Duration(q.GetTimeoutMs()) * time.Millisecond
+	case q.GetWhen() != continuous:
+		return defaultTestTimeout
 	}
-	return time.Duration(q.GetTimeoutMs()) * time.Millisecond
+	return defaultTimeout
 }
 
 // asked is query i of a rollout as its provider gets it: what was left out is
@@ -91,7 +94,8 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
 		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
-		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(),
+		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
+		capacity: capacityWait{elapsed: millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
 	}
 	switch {
 	case s.Phase < Pending || s.Phase > Superseded:
@@ -119,6 +123,8 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()
 	r.Reinstated, r.WithdrawnShare, r.VerifyAfterUnix = n.reinstated, n.withdrawnShare, 0
 	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
+	r.CapacityWaitMs, r.CapacitySeen = uint64(n.capacity.elapsed.Milliseconds()), uint32(n.capacity.seen)
+	r.CapacityWaived, r.ReadyForTests = n.capacity.expired, n.readyForTests
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
@@ -130,6 +136,9 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 		if i >= len(n.Plan.Queries) {
 			r.BuiltinChecks = append(r.BuiltinChecks, c.proto())
 			continue
+		}
+		if !n.Phase.Live() && !c.runningSince.IsZero() {
+			c.runningSince, c.Detail = time.Time{}, "cancelled, because the rollout ended"
 		}
 		r.Analysis = append(r.Analysis, c.proto())
 		r.AnalysisBeganMs = append(r.AnalysisBeganMs, toMS(c.Result.Began))

@@ -33,7 +33,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		return nil, err
 	}
 	e := Evidence{Counts: Counts{Requests: r.GetCanaryRequests(), Errors: r.GetCanaryErrors()}}
-	if s.inStep() {
+	if s.Phase.Live() {
 		current, err := c.scene(tx, service)
 		if err != nil {
 			return nil, err
@@ -60,28 +60,34 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase == Promoted {
 		st.StepPercent = 100
 	}
-	if s.Phase.Live() && (!s.inStep() || s.share() > 0) {
+	if s.Phase.Live() && !r.GetSpec().GetNoTraffic() && (!s.inStep() || s.share() > 0) {
 		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
 	}
 	for i, q := range s.Plan.Queries {
 		st.Analysis = append(st.Analysis, shown(r, s, i, q, tx.Now()))
 	}
+	if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
+		st.Analysis = append(st.Analysis, check.proto())
+	}
 	switch {
 	case s.inStep() && s.deferred == 0:
-		for _, check := range s.builtinChecks(e, tx.Now()) {
+		for _, check := range s.trafficChecks(e, tx.Now()) {
 			st.Analysis = append(st.Analysis, check.proto())
 		}
 	case len(r.GetBuiltinChecks()) > 0:
 		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
 	default:
-		st.Analysis = append(st.Analysis, s.Plan.Gate.Judge(counts).proto())
+		st.Analysis = append(st.Analysis, s.waiveWithoutTraffic(s.Plan.Gate.Judge(counts), e).proto())
 	}
 	if s.Phase == Aborted && c.fleet != nil {
 		if st.CanaryFlags, err = c.fleet.FlagsRoutingTo(tx, service, s.Plan.Canary); err != nil {
 			return nil, err
 		}
 	}
-	st.Reason = reason(s, e, st)
+	if st.Reason = reason(s, e, st); s.Phase == Pending {
+		queries, _ := s.queryChecks(e, tx.Now())
+		st.Reason = s.waitingFor(queries, e)
+	}
 	if r.GetVerifyAfterUnix() != 0 && s.withdrawnShare > maxComparableShare {
 		st.Reason += "; verifying that " + s.Plan.Stable + " can serve"
 	}
@@ -91,12 +97,15 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 // shown is a query's newest check as the record has it, aged to now.
 func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.AnalysisResult {
 	if i >= len(r.GetAnalysis()) || i >= len(r.GetAnalysisBeganMs()) {
-		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet"}
+		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet", advisory: q.advisory}
+		if q.gatesTraffic() && !s.gated() {
+			c = c.with(Pass, "applies only before the first step")
+		}
 		return bounded(c.proto(), q)
 	}
 	result := proto.CloneOf(r.GetAnalysis()[i])
 	began := fromMS(r.GetAnalysisBeganMs()[i])
-	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
+	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !q.once() && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
 		result.Verdict = donav1.Verdict_VERDICT_MISSING
 		result.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 	}
@@ -139,9 +148,12 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 		b.WriteString("; waiting for the final measurement")
 	}
 	for _, a := range st.GetAnalysis() {
-		if a.GetVerdict() != donav1.Verdict_VERDICT_PASS {
+		if a.GetVerdict() != donav1.Verdict_VERDICT_PASS && !a.GetAdvisory() {
 			fmt.Fprintf(&b, "; %s: %s %s", a.GetName(), strings.TrimPrefix(a.GetVerdict().String(), "VERDICT_"), a.GetDetail())
 		}
+	}
+	if c, short := s.capacityCheck(e); short && s.capacity.expired {
+		b.WriteString("; " + c.Detail)
 	}
 	if s.controlSplit {
 		b.WriteString("; traffic is split evenly to compare with stable")
@@ -152,5 +164,5 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	if !s.GoneSince.IsZero() {
 		fmt.Fprintf(&b, "; no eligible endpoint of %s for %s", s.Plan.Canary, s.Gone.Round(100*time.Millisecond))
 	}
-	return clip(b.String(), 2*maxReason)
+	return clip(b.String()+e.fleet.crashNote(), 2*maxReason)
 }

@@ -50,6 +50,8 @@ type State struct {
 	fallback                   string
 	stepsStarted               []int64
 	queryFailures              []*statev1.QueryFailures
+	capacity                   capacityWait
+	readyForTests              bool
 }
 
 // inStep reports whether a step has begun and is being judged.
@@ -103,7 +105,7 @@ type Decision struct {
 	Event   Event
 	Refused string // an operator's verb that this state does not allow, and why
 
-	Checks     []Check // the queries in the plan's order, then the built-in checks; empty before the first step
+	Checks     []Check // the queries in the plan's order, then the built-in checks, which start with the first step
 	Missing    []Check // those of them that kept it from going on
 	Cause      string  // what moved it: breach, canary gone, evidence, dwell, operator, endpoint
 	Decisive   *Check  // the check that breached; nil when none did
@@ -127,7 +129,9 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		s.interrupted = (s.interrupted || now.Sub(s.LastTick) > maxOutage) && e.Traffic.quiet()
 		d.Next.interrupted = s.interrupted
 		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
-		d.Checks = append(d.Checks, s.builtinChecks(e, now)...)
+		d.Checks = append(d.Checks, s.trafficChecks(e, now)...)
+	} else if s.Phase.Live() && !s.inStep() && slices.ContainsFunc(s.Plan.Queries, func(q Query) bool { return q.when == beforeTraffic }) {
+		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
 	}
 	if e.Op != NoOp {
 		d.operate(s, e, now)
@@ -137,15 +141,14 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	n := &d.Next
 	served := min(maxTick, max(0, now.Sub(s.LastTick)))
 	n.LastTick = now
+	n.capacity.tick(e.Endpoints, served)
 	switch {
 	case s.deferred != 0:
 		d.withdraw(s.deferred, e, "stable available", s.Reason)
-	case s.Phase == Pending && e.Endpoints > 0:
-		d.begin(0, now, "endpoint", "the canary has an eligible endpoint")
-	case s.Phase == Pending:
-		d.stall(e, served, s.Reason)
-	case s.inStep():
-		n.countGone(e.Endpoints, served, now)
+	case !s.inStep():
+		d.prepare(e, served, now)
+	default:
+		n.countGone(e.Endpoints > 0, served, now)
 		if e.fleet.stableDown && s.Plan.compares() {
 			n.Gone = 0 // a shared outage
 		}
@@ -168,6 +171,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 		served = 0 // neither the step's timer nor its deadline runs
 	}
 	d.Missing = missing(d.Checks, e)
+	lacking := withoutRunning(d.Missing)
 	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.noData })
 	if s.Phase == Progressing {
 		n.Dwell += served
@@ -176,38 +180,47 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 		}
 	}
 	n.noteTimeUp(now)
-	blocked := s.Phase == Holding && slices.ContainsFunc(d.Missing, func(c Check) bool { return !c.delayed })
+	blocked := s.Phase == Holding && slices.ContainsFunc(lacking, func(c Check) bool { return !c.delayed })
 	if (blocked || unmeasured) && d.stall(e, served, clip(listMissing(d.Missing), maxReason)) {
 		return
 	}
 	switch {
 	case s.Phase == Holding:
-		if len(d.Missing) == 0 {
+		if len(lacking) == 0 {
 			d.move(Resumed, Progressing, "evidence", "all checks pass again")
 		}
-	case n.firstResultsPending(d.Missing, now):
-	case len(d.Missing) > 0 && n.Dwell >= s.Plan.duration(s.Step):
+	case n.firstResultsPending(lacking, now):
+	case len(lacking) > 0 && n.Dwell >= s.Plan.duration(s.Step):
 		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
-	case n.timeLeft() > 0, !n.measuredToEnd(e.Results):
+	case n.timeLeft() > 0, len(d.Missing) > 0, !n.measuredToEnd(e.Results):
 	case s.Plan.step(s.Step).GetApproval() && !s.approved:
 		d.move(WasPaused, Paused, "approval", "awaiting approval")
 		n.PausedFrom, n.awaitingApproval = Progressing, true
 	case s.last():
 		d.Verified = true
 		d.move(Promote, Promoted, "dwell", "all steps completed and passed their checks")
-	default:
+	case d.awaitCapacity(e, served):
 		d.Verified = true
 		d.begin(s.Step+1, now, "dwell", "the previous step completed and passed its checks")
 	}
 }
 
-// stall counts time without progress, and reports whether that aborted the rollout.
+// stall counts time without progress, and reports whether that ended the rollout. An
+// automatic rollout always ends if its canary does not start.
 func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 	n := &d.Next
-	if n.stalled += elapsed; n.stalled < n.Plan.deadline() || !n.Plan.spec.GetAbortOnDeadline() {
+	n.stalled += elapsed
+	_, short := n.capacityCheck(e)
+	to := Aborted
+	switch {
+	case n.stalled < n.Plan.deadline():
+		return false
+	case n.Plan.spec.GetAuto() && (short && e.fleet.neverHealthy || n.Phase == Pending && e.Endpoints == 0):
+		to = RolledBack
+	case !n.Plan.spec.GetAbortOnDeadline():
 		return false
 	}
-	d.withdraw(Aborted, e, "deadline", fmt.Sprintf("progress deadline of %s exceeded: %s", n.Plan.deadline(), why))
+	d.withdraw(to, e, "deadline", fmt.Sprintf("progress deadline of %s exceeded: %s", n.Plan.deadline(), why))
 	return true
 }
 
@@ -229,9 +242,9 @@ func (d *Decision) obtainBaseline(now time.Time) bool {
 	return true
 }
 
-func (s *State) countGone(endpoints int, served time.Duration, now time.Time) {
+func (s *State) countGone(present bool, served time.Duration, now time.Time) {
 	switch {
-	case endpoints > 0:
+	case present:
 		s.GoneSince, s.Gone = time.Time{}, 0
 	case s.GoneSince.IsZero():
 		s.GoneSince, s.Gone = now, 0
@@ -253,9 +266,9 @@ func (d *Decision) breached(e Evidence) bool {
 		d.Decisive = &c
 		d.withdraw(RolledBack, e, "breach", c.Name+": "+c.Detail+reportedBy(c, e.Traffic))
 	case n.crashes > n.Plan.maxCrashes():
-		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes()))
+		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes())+e.fleet.crashNote())
 	case !n.GoneSince.IsZero() && n.Gone >= time.Duration(beats)*e.Heartbeat:
-		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %d heartbeats", n.Plan.Canary, beats))
+		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %d heartbeats", n.Plan.Canary, beats)+e.fleet.crashNote())
 	default:
 		return false
 	}
@@ -272,7 +285,9 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	if n.deferred == 0 && n.Phase != Aborted {
 		n.withdrawnShare = n.share()
 	}
-	if e.fleet.stableDown {
+	if n.gated() {
+		e.Endpoints = 0 // it may not serve in place of stable
+	} else if e.fleet.stableDown {
 		n.withdrawnShare = fullShare // by failover
 	}
 	if e.fleet.stableBroken && e.Op == NoOp {
@@ -321,13 +336,33 @@ func (d *Decision) newStep(step int, now time.Time) {
 	n.Dwell, n.GoneSince, n.Gone = 0, time.Time{}, 0
 	n.unmeasured, n.stalled, n.queryFailures, n.timeUp = 0, 0, nil, time.Time{}
 	n.awaitingApproval, n.approved, n.controlSplit = false, false, false
+	n.readyForTests = false
 	if len(n.stepsStarted) == step {
 		n.stepsStarted = append(slices.Clip(n.stepsStarted), toMS(now))
 	}
 }
 
+// trafficChecks are the built-in checks as they apply to this rollout.
+func (s State) trafficChecks(e Evidence, now time.Time) []Check {
+	checks := s.builtinChecks(e, now)
+	for i, c := range checks {
+		checks[i] = s.waiveWithoutTraffic(c, e)
+	}
+	return checks
+}
+
+// waiveWithoutTraffic passes an undecided check of the callers' reports if the service is
+// declared to get no requests. A breach still counts.
+func (s State) waiveWithoutTraffic(c Check, e Evidence) Check {
+	if !s.Plan.spec.GetNoTraffic() || c.Verdict != Missing || c.needsBaseline && e.Counts.Errors > 0 {
+		return c
+	}
+	c.needsBaseline = false
+	return c.with(Pass, "no requests are required")
+}
+
 func firstBreach(checks []Check) int {
-	return slices.IndexFunc(checks, func(c Check) bool { return c.Verdict == Breach })
+	return slices.IndexFunc(checks, func(c Check) bool { return c.Verdict == Breach && !c.advisory })
 }
 
 // missing is what a rollout needs and does not have: checks without a verdict,
@@ -335,7 +370,7 @@ func firstBreach(checks []Check) int {
 func missing(checks []Check, e Evidence) []Check {
 	var out []Check
 	for _, c := range checks {
-		if c.Verdict != Pass {
+		if c.Verdict != Pass && !c.advisory {
 			out = append(out, c)
 		}
 	}

@@ -64,6 +64,7 @@ func newTrace(t *testing.T) *trace {
 	tr := &trace{world: newWorld(t, newMemStore(time.Now), time.Now)}
 	tr.analyzer.check[sequential.Name], tr.analyzer.own[sequential.Name] = nil, true
 	tr.analyzer.real = map[string]func(*pluginv1.EvaluateRequest) rollout.Measurement{sequential.Name: judgeSequentially}
+	tr.endpoints("v1", 1) // as many as the canary
 	tr.run1()
 	return tr
 }

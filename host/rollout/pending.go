@@ -1,0 +1,55 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+)
+
+// gated reports whether the canary must not receive any request, not even by failover,
+// because a check has to pass first.
+func (s State) gated() bool {
+	return len(s.stepsStarted) == 0 && !s.Unverified && slices.ContainsFunc(s.Plan.Queries, Query.gatesTraffic)
+}
+
+// prepare is a tick before the first step. It rolls back a canary that crashes or fails a
+// check, and begins the step once the canary has the capacity and has passed.
+func (d *Decision) prepare(e Evidence, served time.Duration, now time.Time) {
+	n := &d.Next
+	n.crashes, n.readyForTests = e.fleet.crashes, false
+	// A canary that has not crashed may just not have been deployed yet.
+	n.countGone(n.crashes == 0 || e.Endpoints+e.fleet.starting > 0, served, now)
+	switch {
+	case d.breached(e), n.Phase == Paused:
+	case e.Endpoints == 0:
+		d.stall(e, served, n.waitingFor(d.Checks, e))
+	case d.awaitCapacity(e, served):
+		n.readyForTests = true
+		if blockers := n.blockers(d.Checks, e); len(blockers) == 0 {
+			d.begin(0, now, "endpoint", "the canary has an eligible endpoint")
+		} else if len(withoutRunning(blockers)) > 0 {
+			d.stall(e, served, n.waitingFor(d.Checks, e))
+		}
+	}
+}
+
+// blockers lists what keeps a canary with an eligible endpoint from its first step.
+// queries are the checks of the plan's queries.
+func (s State) blockers(queries []Check, e Evidence) (blockers []Check) {
+	if c, short := s.capacityCheck(e); short && c.Verdict != Pass {
+		return []Check{c}
+	}
+	for i, c := range queries {
+		if s.Plan.Queries[i].gatesTraffic() && c.Verdict != Pass {
+			blockers = append(blockers, c)
+		}
+	}
+	return blockers
+}
+
+// waitingFor explains why the first step has not begun.
+func (s State) waitingFor(queries []Check, e Evidence) string {
+	if blockers := s.blockers(queries, e); e.Endpoints > 0 && len(blockers) > 0 {
+		return "waiting for " + clip(listMissing(blockers), maxReason) + e.fleet.crashNote()
+	}
+	return s.Reason + e.fleet.startupNote() + e.fleet.crashNote()
+}
