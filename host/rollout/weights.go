@@ -23,6 +23,9 @@ func split(s State) []*donav1.VariantWeight {
 	}, 1)
 	weights[0].Standby = share == 0 && s.Phase.Live()
 	weights[0].UnderAnalysis = s.Phase.Live() && s.deferred == 0
+	if weights[0].UnderAnalysis {
+		weights[0].Routes = s.Plan.spec.GetRoutes()
+	}
 	weights[1].Standby = share == fullShare
 	if s.Plan.spec.GetReshuffle() {
 		weights[0].Salt = s.ID
