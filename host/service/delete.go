@@ -76,7 +76,7 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, crashesKey, lastResortKey, sharedKey, templateKey, variantsKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastResortKey, sharedKey, templateKey, variantsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	v.read(weightsKey(service), &weights)
 	for key, m := range map[string]proto.Message{
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
-		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning),
+		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning), zonesKey(service): new(statev1.CallerZones),
 		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
 		variantsKey(service): new(statev1.VariantHistory),
 	} {
