@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -139,7 +140,7 @@ func (c *Controller) retryAfterLift(tx store.Tx, service, variant string) error 
 		return nil
 	}
 	template, err := c.variants.RolloutTemplate(tx, service)
-	if err != nil {
+	if err != nil && !errors.Is(err, store.ErrDamaged) {
 		return err
 	}
 	return c.editVariants(tx, service, func(h history) {

@@ -42,7 +42,7 @@ func (p *Plane) omitOldQuarantines(tx store.ReadTx, s *Snapshot, silent []*state
 // and those that the snapshot omits.
 func (p *Plane) dormantVariants(tx store.ReadTx, s *Snapshot) (dormant []string, err error) {
 	var head statev1.ServiceHead
-	_, headErr := load(tx, headKey(s.Config.Service), &head)
+	_, headErr := loadDerived(tx, headKey(s.Config.Service), &head)
 	q, err := p.Quarantined(tx, s.Config.Service)
 	cutoff, recent := tx.Now().Add(-emptyCellTTL).UnixMilli(), map[string]bool{}
 	for _, e := range s.stored {
