@@ -11,7 +11,7 @@ import (
 
 var (
 	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256"
-	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred"
+	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256"
 )

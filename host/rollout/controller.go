@@ -315,10 +315,12 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 		Heartbeat: c.o.Heartbeat,
 		Counts:    Counts{Requests: s.counts.GetCanary().GetRequests(), Errors: s.counts.GetCanary().GetErrors()},
 	}
-	if s.state.inStep() {
+	if s.state.Phase.Live() {
 		if s.evidence.Results, err = loadResults(tx, service, s.record); err != nil {
 			return nil, err
 		}
+	}
+	if s.state.inStep() {
 		if s.evidence.Traffic, err = loadTraffic(tx, service, s.record, s.counts, c.o.WallClock()); err != nil {
 			return nil, err
 		}

@@ -34,6 +34,9 @@ func transitionEntry(s *scene, d Decision, next *statev1.Rollout, actor string) 
 	if d.Event == Held && d.Next.deferred != 0 {
 		detail["deferred"], detail["missing"] = d.Next.deferred.String(), d.Next.Plan.Stable+" "+s.evidence.stableProblem()
 	}
+	if advice := advisoryResults(d.Checks); advice != "" {
+		detail["advisory"] = clip(advice, maxMissing)
+	}
 	if version != 0 {
 		detail["config_version"] = strconv.FormatUint(version, 10)
 	}
@@ -79,6 +82,7 @@ type (
 	checkJSON struct {
 		Name      string `json:"name"`
 		Verdict   string `json:"verdict"`
+		Advisory  bool   `json:"advisory,omitempty"`
 		Value     string `json:"value,omitempty"`
 		Bound     string `json:"bound"`
 		Detail    string `json:"detail"`
@@ -93,7 +97,7 @@ type (
 // evidenceOf lists what a transition out of a step rests on: one summary, and
 // each provider's raw answer.
 func evidenceOf(s *scene, d Decision) []audit.Evidence {
-	if !s.state.inStep() {
+	if !s.state.inStep() && len(d.Checks) == 0 {
 		return nil
 	}
 	sum := evidenceJSON{
@@ -108,7 +112,7 @@ func evidenceOf(s *scene, d Decision) []audit.Evidence {
 	var raw []audit.Evidence
 	for _, c := range d.Checks {
 		took := c.Result.Took
-		j := checkJSON{Name: c.Name, Verdict: c.Verdict.String(), Bound: c.Bound, Detail: c.Detail, Provider: c.Provider,
+		j := checkJSON{Name: c.Name, Verdict: c.Verdict.String(), Advisory: c.advisory, Bound: c.Bound, Detail: c.Detail, Provider: c.Provider,
 			Version: took.Version, Digest: took.Digest, BeganMS: toMS(c.Result.Began)}
 		if c.HasValue {
 			j.Value = number(c.Value)

@@ -59,7 +59,8 @@ func (d *Decision) operate(s State, e Evidence, now time.Time) {
 }
 
 func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
-	if e.Op == PromoteStep && !s.inStep() {
+	held := s.Phase == Pending && e.Endpoints > 0 && len(s.blockers(d.Checks, e)) > 0
+	if e.Op == PromoteStep && !s.inStep() && !held {
 		d.Refused = "no step has started: the rollout is waiting for an endpoint of " + limits.Quote(s.Plan.Canary)
 		if s.Phase == Paused {
 			d.Refused = "no step has started: RESUME first"
@@ -77,6 +78,8 @@ func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
 	d.Missing = missing(d.Checks, e)
 	d.Verified = s.inStep() && s.timeLeft() == 0 && s.measuredToEnd(e.Results) && len(d.Missing) == 0
 	switch {
+	case e.Op == PromoteStep && held:
+		d.begin(0, now, "operator", reason)
 	case e.Op == PromoteAll || s.last():
 		d.Verified = d.Verified && s.last()
 		d.Next.Unverified = !d.Verified

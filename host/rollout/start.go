@@ -155,6 +155,8 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 		own, err := c.o.Analyzer.Validate(ctx, providerOf(q), asked(req, i).GetConfig())
 		var bad *ConfigError
 		switch {
+		case q.GetAdvisory() && err != nil && (errors.Is(err, ErrProviderAway) || req.GetAuto() && req.GetCanaryVariant() != ""):
+			// It must not prevent a start. A template was validated when it was applied.
 		case errors.Is(err, ErrUnknownProvider):
 			return nil, refusal.Field(at+".provider", "is %s: no analysis plugin has that name on host %s", limits.Quote(providerOf(q)), c.o.HostID)
 		case errors.As(err, &bad):

@@ -21,7 +21,7 @@ func split(s State) []*donav1.VariantWeight {
 	weights := weightsOf([]*donav1.VariantShare{
 		{Variant: s.Plan.Canary, BasisPoints: share}, {Variant: s.Plan.Stable, BasisPoints: fullShare - share},
 	}, 1)
-	weights[0].Standby = share == 0 && s.Phase.Live()
+	weights[0].Standby = share == 0 && s.Phase.Live() && !s.gated()
 	weights[0].UnderAnalysis = s.Phase.Live() && s.deferred == 0
 	if weights[0].UnderAnalysis {
 		weights[0].Routes = s.Plan.spec.GetRoutes()

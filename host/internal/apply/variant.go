@@ -120,6 +120,9 @@ func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
 }
 
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
+	if r := p.doc.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic {
+		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
+	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest
 	if want := p.doc.variant; want != "" && (stable != "" || p.abort || want == stored.variant) && !p.base.traffic.hasEndpoints(want) {
 		p.warn("variant %s has no endpoints, and gets no traffic until one registers", want)
