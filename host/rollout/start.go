@@ -212,7 +212,10 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 // supersede ends the service's rollout if it is in progress.
 func (p *Prepared) supersede(tx store.Tx, actor string, s *scene) (err error) {
 	if s != nil && s.state.Phase.Live() {
-		s.evidence.Op, s.evidence.OpReason = Supersede, "replaced by rollout "+p.id+" of "+p.req.GetCanaryVariant()
+		s.evidence.Op, s.evidence.OpReason = Supersede, "replaced by rollout "+p.id
+		if p.req.GetAuto() {
+			s.evidence.OpReason = "superseded by " + p.req.GetCanaryVariant()
+		}
 		p.replaced, err = p.c.commit(tx, p.req.GetService(), s, Step(s.state, s.evidence, s.now), actor)
 	}
 	return err
