@@ -79,6 +79,7 @@ type deployment struct {
 	identities []string                    // directories that must stay renewed
 	keys       map[string]string           // contents of the hosts' key files, by path
 	poolConfig string
+	blog       releases
 
 	operating sync.Mutex   // serializes rollouts and the recovery of the store
 	unhealed  atomic.Int32 // faults that have not ended
@@ -107,6 +108,9 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 	systest.Eventually(t, func() error { return d.configure(nil) })
 	d.MustDona("rollout start web --stable v1 --canary old --steps 50,100 --step 10m")
 	d.MustDona("rollout rollback web")
+	if hasAutomaticRollouts {
+		d.prepareBlog()
+	}
 	d.startClients()
 	return d
 }

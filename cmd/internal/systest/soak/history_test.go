@@ -76,7 +76,7 @@ type history struct {
 
 func newHistory(s scenario) *history {
 	return &history{
-		created: time.Now(), instances: slices.Concat(instances(s.replicas), upstreams), exclusive: s.exclusive,
+		created: time.Now(), instances: slices.Concat(instances(s.replicas), upstreams, blogReleases), exclusive: s.exclusive,
 		probes: map[string][]probe{}, outages: map[string][]span{}, restarts: map[string][]time.Duration{},
 		writes: map[string]span{}, rollouts: map[string]*donav1.RolloutStatus{},
 	}
@@ -189,6 +189,11 @@ func (h *history) discarded(since time.Duration) {
 	h.lost = span{since, h.now()}
 }
 
+func (h *history) lostData() bool {
+	defer h.lock()()
+	return h.lost != span{}
+}
+
 // durableWrites returns the flags that the store must have.
 func (h *history) durableWrites() (flags []string) {
 	defer h.lock()()
@@ -213,7 +218,7 @@ func (h *history) sawRollout(service string, r *donav1.RolloutStatus, start time
 		return
 	}
 	h.note("rollout of %s %s: %s: %s", service, r.GetCanaryVariant(), r.GetState(), r.GetReason())
-	if service != "shop" {
+	if r.GetCanaryVariant() != "bad" {
 		return
 	}
 	if r.GetId() != before.GetId() {
@@ -221,7 +226,8 @@ func (h *history) sawRollout(service string, r *donav1.RolloutStatus, start time
 	}
 	switch {
 	case r.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
-		h.violations = append(h.violations, violation{now, safety, "the bad canary was promoted"})
+		h.violations = append(h.violations, violation{now, safety, "the bad canary of " + service + " was promoted"})
+	case service != "shop":
 	case r.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK:
 		h.rolledBack = now
 	case active(r) && before.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK && r.GetId() == before.GetId():

@@ -123,7 +123,9 @@ func (h *history) excuse(r request) string {
 // canServe reports whether an instance was permitted for a request and responded to
 // the observer before, during and after it.
 func (h *history) canServe(i instance, r request) bool {
-	permitted := i.variant == "v1" || i.variant == "good" && allOK(around(h.goodHasWeight, span{r.start - upstreamTimeout, r.end}))
+	// While a good release of blog runs, either it or an older good one has the traffic.
+	permitted := i.variant == "v1" || i.service == "blog" && i != badRelease ||
+		i.variant == "good" && allOK(around(h.goodHasWeight, span{r.start - upstreamTimeout, r.end}))
 	return i.service == r.service && i.region == "eu" && permitted && h.serves(i, r.span)
 }
 

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -36,6 +37,9 @@ const (
 func targets(caller string) []string {
 	if caller == "gateway" {
 		return []string{"egress"}
+	}
+	if hasAutomaticRollouts {
+		return append(slices.Clone(services), "blog")
 	}
 	return services
 }
@@ -95,6 +99,9 @@ func (d *deployment) traffic() (tasks []func(context.Context)) {
 func (d *deployment) probes() []func(context.Context) {
 	tasks := []func(context.Context){d.watchRollouts, d.watchScheduler}
 	for _, i := range d.history.instances {
+		if d.addresses[i.name] == "" {
+			continue
+		}
 		tasks = append(tasks, func(ctx context.Context) {
 			for last := false; !last; {
 				last = delay.Sleep(ctx, probeInterval) != nil // one probe follows the last request
@@ -134,7 +141,7 @@ func runnableThreads() (n int) {
 // watchRollouts polls one host at a time, so that it sees states in their true order.
 func (d *deployment) watchRollouts(ctx context.Context) {
 	for host := 0; delay.Sleep(ctx, 500*time.Millisecond) == nil; {
-		for _, service := range services {
+		for _, service := range targets("proxy") {
 			start := d.history.now()
 			if status, err := d.status(d.Hosts[host], service); err == nil {
 				d.history.sawRollout(service, status.GetRollout(), start)

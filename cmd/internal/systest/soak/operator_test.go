@@ -153,6 +153,9 @@ func (d *deployment) restoreConfiguration() error {
 	if err := d.configure(map[string]string{"shop": "bad=0", "web": "old=0"}); err != nil {
 		return err
 	}
+	if err := d.restoreBlog(); err != nil {
+		return err
+	}
 	d.history.event("operator: configuration restored")
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
@@ -18,7 +19,11 @@ import (
 
 // warmedUp reports whether the deployment is ready for the first fault.
 func (d *deployment) warmedUp() error {
-	return errors.Join(d.checkerReady(), d.history.servedBy("shop", "v1"), d.history.servedBy("web", "v1"), d.history.servedBy("egress", "v1"))
+	err := errors.Join(d.checkerReady(), d.history.servedBy("egress", "v1"))
+	for _, service := range targets("proxy") {
+		err = errors.Join(err, d.history.servedBy(service, "v1"))
+	}
+	return err
 }
 
 // awaitRecovery checks that everything converges once the faults have ended.
@@ -29,6 +34,9 @@ func (d *deployment) awaitRecovery() {
 		return
 	}
 	d.recovered.Store(true)
+	var blog sync.WaitGroup
+	defer blog.Wait()
+	blog.Go(d.awaitLastRelease)
 	if d.await("the rollouts finished", d.rolloutsFinished) && d.await("the operator made a change", d.change) {
 		d.await("every caller followed the change", d.changeFollowed)
 	}

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -47,6 +49,7 @@ func TestSoak(t *testing.T) {
 		return
 	}
 	dir := systest.Programs(t)
+	hasAutomaticRollouts = exec.Command(filepath.Join(dir, "dona"), "run", "--variant", "v1", "--help").Run() == nil
 	// The relays of all seeds run in this process. With one thread per CPU, it would
 	// get too small a share of a busy machine and delay every store call.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
@@ -77,7 +80,7 @@ func run(t *testing.T, dir string, s scenario) {
 	}
 
 	d.history.begin()
-	stopOperator := d.background(d.supervise, d.writeFlags, d.driveBadRollout, d.driveGoodRollout)
+	stopOperator := d.background(d.supervise, d.writeFlags, d.driveBadRollout, d.driveGoodRollout, d.driveReleases)
 	defer stopOperator()
 	var faults sync.WaitGroup
 	d.unhealed.Store(int32(len(s.faults)))
