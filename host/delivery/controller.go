@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -221,6 +222,11 @@ func (c *Controller) try(ctx context.Context, service string, durability store.D
 			}
 			d.Next.Reason = "rollout " + d.Next.Rollout + " is shifting traffic"
 		}
+		if d.Event == Switch {
+			if d.Next.Rollout, err = c.switchTraffic(tx, s.record, d.Weights); err != nil {
+				return err
+			}
+		}
 		after, event = nextRecord(s.record, d, s.now), d.Event
 		return c.commit(tx, s, d, after, c.actor())
 	})
@@ -289,7 +295,7 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 	if s.state.Phase == Running {
 		return s, nil
 	}
-	if e.Holder, err = c.holder(tx, service); err != nil {
+	if e.Holder, err = c.previous(tx, service, s.state.Plan.Variant); err != nil {
 		return nil, err
 	}
 	if s.state.Plan.Strategy != donav1.StartDeploymentRequest_STRATEGY_CANARY {
@@ -298,7 +304,7 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 			return nil, err
 		}
 	}
-	e.Missing, err = c.missing(tx, service, s.state.Plan.Variant, record.GetSpec().GetRegions())
+	e.Missing, err = c.missing(tx, record)
 	return s, err
 }
 
@@ -346,40 +352,23 @@ func (c *Controller) blocked(tx store.ReadTx, service, variant string, status *d
 	return "", nil
 }
 
-// missing lists what has to be there before traffic moves to the variant.
-func (c *Controller) missing(tx store.ReadTx, service, variant string, regions []string) (missing []string, err error) {
-	if len(regions) == 0 {
-		n, err := c.o.Plane.LegalEndpoints(tx, service, variant)
-		if err == nil && n == 0 {
-			missing = []string{fmt.Sprintf("no eligible endpoint of %s", variant)}
-		}
-		return missing, err
+// switchTraffic gives the deployment's variant all traffic. If that replaces another variant,
+// it is recorded as a promoted rollout, which provides the standby and the rollback.
+func (c *Controller) switchTraffic(tx store.Tx, d *statev1.DeploymentState, split []Weight) (rolloutID string, err error) {
+	if len(split) == 1 {
+		return "", c.o.Plane.PutWeights(tx, d.GetService(), weights(split), "")
 	}
-	for _, region := range regions {
-		n, allowed, err := c.o.Plane.LegalIn(tx, service, variant, region)
-		switch {
-		case err != nil:
-			return nil, err
-		case !allowed:
-			missing = append(missing, fmt.Sprintf("the residency policy does not allow %s", region))
-		case n == 0:
-			missing = append(missing, fmt.Sprintf("no endpoint of %s in %s", variant, region))
-		}
-	}
-	return missing, nil
+	return c.o.Rollouts.Switch(tx, c.actor(), &donav1.StartRolloutRequest{
+		Service: d.GetService(), CanaryVariant: d.GetVariant(), StableVariant: split[1].Variant, StandbySeconds: d.GetSpec().StandbySeconds,
+	}, fmt.Sprintf("%s deployment of %s", strategyName(d.GetSpec().GetStrategy()), d.GetSpec().GetReleaseId()))
 }
 
-// commit writes a decision inside tx: the record and, for a transition, the
-// weights, the list of live deployments and the audit entry.
+// commit saves the record and, if the deployment has ended, updates the list of live
+// deployments and appends the audit entry.
 func (c *Controller) commit(tx store.Tx, s *scene, d Decision, next *statev1.DeploymentState, actor string) error {
 	service := next.GetService()
 	if d.Event == None && proto.Equal(s.record, next) {
 		return nil
-	}
-	if len(d.Weights) > 0 {
-		if err := c.o.Plane.PutWeights(tx, service, weights(d.Weights), ""); err != nil {
-			return err
-		}
 	}
 	if err := store.Save(tx, deploymentKey(service, next.GetId()), next); err != nil {
 		return err
@@ -390,11 +379,13 @@ func (c *Controller) commit(tx store.Tx, s *scene, d Decision, next *statev1.Dep
 	if d.Next.Phase.Live() {
 		return nil
 	}
-	if _, err := c.count(tx, service, func(t *statev1.Delivery) error { t.LiveDeployment = ""; return nil }); err != nil {
-		return err
-	}
-	if err := tx.IndexDelete(liveIndex, service); err != nil {
-		return err
+	if phaseOf(s.record.GetState()).Live() {
+		if _, err := c.count(tx, service, func(t *statev1.Delivery) error { t.LiveDeployment = ""; return nil }); err != nil {
+			return err
+		}
+		if err := tx.IndexDelete(liveIndex, service); err != nil {
+			return err
+		}
 	}
 	return c.o.Audit.Append(tx, service, entry("deployment.end", actor, next))
 }
@@ -414,38 +405,23 @@ func entry(kind, actor string, d *statev1.DeploymentState) audit.Entry {
 	}}
 }
 
-// RolloutEnded ends the deployment that follows the rollout, inside the
-// transaction that ends the rollout. A record that cannot be read stands still
-// and never keeps a rollout from ending.
+// RolloutEnded ends the deployment that follows a rollout, in the transaction that ends the
+// rollout. A rollback also changes a deployment that had succeeded. A corrupt deployment
+// record is left alone, so that it cannot keep a rollout from ending.
 func (c *Controller) RolloutEnded(tx store.Tx, service string, end rollout.End) error {
-	rec, err := tx.Get(totalsKey(service))
-	if err != nil || !rec.Exists() {
+	history, err := loadDeployments(tx, service)
+	i := slices.IndexFunc(history, func(d *statev1.DeploymentState) bool { return d.GetRolloutId() == end.ID })
+	if err != nil || i < 0 {
 		return err
 	}
-	var totals statev1.Delivery
-	if !reads(rec, &totals) || totals.GetLiveDeployment() == "" {
-		return nil
+	s := &scene{record: history[i], now: time.UnixMilli(tx.Now().UnixMilli())}
+	state, invalid := stateOf(s.record)
+	if invalid == nil && (state.Phase == Running || state.Phase == Succeeded && end.Phase == rollout.RolledBack) {
+		d := Decision{Next: state}
+		d.follow(state, Evidence{Rollout: end.ID, RolloutEnd: endOf(end.Phase), RolloutWhy: clip(end.Reason)})
+		return c.commit(tx, s, d, nextRecord(s.record, d, s.now), c.actor())
 	}
-	if rec, err = tx.Get(deploymentKey(service, totals.GetLiveDeployment())); err != nil {
-		return err
-	}
-	s := &scene{record: &statev1.DeploymentState{}, now: time.UnixMilli(tx.Now().UnixMilli())}
-	if !reads(rec, s.record) || !s.follows(end.ID) {
-		return nil // damaged, or of another rollout: the ticks say so
-	}
-	s.evidence = Evidence{Rollout: end.ID, RolloutEnd: endOf(end.Phase), RolloutWhy: clip(end.Reason)}
-	d := Step(s.state, s.evidence, s.now)
-	return c.commit(tx, s, d, nextRecord(s.record, d, s.now), c.actor())
-}
-
-func reads(rec store.Record, m proto.Message) bool { return proto.Unmarshal(rec.Value, m) == nil }
-
-// follows fills in the state and reports whether it is that of a deployment which
-// follows the rollout.
-func (s *scene) follows(rollout string) bool {
-	var err error
-	s.state, err = stateOf(s.record)
-	return err == nil && s.state.Phase == Running && s.state.Rollout == rollout
+	return nil
 }
 
 // clip keeps the line that says why short enough for a status with many.

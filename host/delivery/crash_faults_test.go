@@ -115,7 +115,7 @@ func (w *world) whole(state donav1.Deployment_State) {
 	w.is(state, "")
 	strategy := w.deployments()[0].Strategy
 	live := state == donav1.Deployment_STATE_WAITING || state == donav1.Deployment_STATE_RUNNING
-	want := map[donav1.StartDeploymentRequest_Strategy]string{recreate: "v2=100", blueGreen: "v2=100 v1=0"}[strategy]
+	want := "v2=100 v1=0"
 	if state != donav1.Deployment_STATE_SUCCEEDED {
 		want = "v2=0 v1=100"
 	}

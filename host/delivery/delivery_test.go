@@ -204,7 +204,7 @@ func TestRecreate(t *testing.T) {
 	w.endpoints("v2", "us", 1)
 	w.tick()
 	w.is(donav1.Deployment_STATE_SUCCEEDED, "all traffic goes to v2")
-	if w.weights() != "v2=100" {
+	if w.weights() != "v2=100 v1=0" {
 		t.Errorf("the weights are %s", w.weights())
 	}
 	key := "svc/" + svc + "/deployment/" + d.Id
@@ -234,7 +234,7 @@ func TestBlueGreen(t *testing.T) {
 	w.start(deployment(r, blueGreen))
 	w.tick()
 	w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v2")
-	w.endpoints("v2", "eu", 1)
+	w.endpoints("v2", "eu", 2)
 	w.tick()
 	w.is(donav1.Deployment_STATE_SUCCEEDED, "v1 is at 0")
 	if w.weights() != "v2=100 v1=0" {

@@ -116,15 +116,18 @@ func nextRecord(old *statev1.DeploymentState, d Decision, now time.Time) *statev
 		r.Transitions++
 		r.UpdatedMs = now.UnixMilli()
 	}
+	if d.Event == Begin || d.Event == Switch {
+		r.Leftovers = nil
+	}
 	if !n.Phase.Live() && r.EndedMs == 0 {
 		r.EndedMs = now.UnixMilli()
 	}
 	return r
 }
 
-// Deployments lists the service's deployments, the newest first: the live one
-// and the ended ones that are kept. One whose record is damaged has no state.
-func (c *Controller) Deployments(tx store.ReadTx, service string) ([]*donav1.Deployment, error) {
+// loadDeployments returns a service's deployment records, newest first. A corrupt one has
+// only its ID and a reason.
+func loadDeployments(tx store.ReadTx, service string) (history []*statev1.DeploymentState, err error) {
 	entries, err := tx.Scan(deploymentIndex(service), 0, store.MaxScore, 0)
 	if err != nil {
 		return nil, err
@@ -132,22 +135,29 @@ func (c *Controller) Deployments(tx store.ReadTx, service string) ([]*donav1.Dep
 	if err := store.Fetch(tx, entries, func(id string) string { return deploymentKey(service, id) }); err != nil {
 		return nil, err
 	}
-	out := make([]*donav1.Deployment, 0, len(entries))
 	for _, e := range slices.Backward(entries) {
-		var d statev1.DeploymentState
-		version, err := store.Load(tx, deploymentKey(service, e.Member), &d)
-		if errors.Is(err, store.ErrDamaged) {
-			out = append(out, &donav1.Deployment{Id: e.Member, Reason: "its record is corrupt; see the audit log for the outcome"})
-			continue
-		}
-		if err != nil {
+		d := new(statev1.DeploymentState)
+		switch version, err := store.Load(tx, deploymentKey(service, e.Member), d); {
+		case errors.Is(err, store.ErrDamaged):
+			history = append(history, &statev1.DeploymentState{Id: e.Member, Reason: "its record is corrupt; see the audit log for the outcome"})
+		case err != nil:
 			return nil, err
-		}
-		if version != 0 {
-			out = append(out, shown(&d))
+		case version != 0:
+			history = append(history, d)
 		}
 	}
-	return out, nil
+	return history, nil
+}
+
+// Deployments lists the service's live deployment and the ended ones that are kept, newest
+// first. One whose record is corrupt has no state.
+func (c *Controller) Deployments(tx store.ReadTx, service string) ([]*donav1.Deployment, error) {
+	history, err := loadDeployments(tx, service)
+	out := make([]*donav1.Deployment, len(history))
+	for i, d := range history {
+		out[i] = shown(d)
+	}
+	return out, err
 }
 
 func shown(d *statev1.DeploymentState) *donav1.Deployment {

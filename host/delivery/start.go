@@ -40,7 +40,16 @@ func checkStart(req *donav1.StartDeploymentRequest) (svc string, number uint64, 
 		if req.GetCanary() != nil {
 			return "", 0, refusal.Field("canary", "requires strategy CANARY, got %s", strategyName(s))
 		}
+		// These have the same limits as in a rollout.
+		if err := rollout.CheckPlan(&donav1.StartRolloutRequest{
+			Steps: []uint32{100}, StepSeconds: 1, MinCapacityPercent: req.MinCapacityPercent, StandbySeconds: req.StandbySeconds,
+		}); err != nil {
+			return "", 0, err
+		}
 	case canary:
+		if req.MinCapacityPercent != nil || req.StandbySeconds != nil {
+			return "", 0, refusal.Field("strategy", "is CANARY: set min_capacity_percent and standby_seconds in canary")
+		}
 		if err := checkCanary(req.GetCanary(), svc); err != nil {
 			return "", 0, err
 		}
@@ -216,21 +225,26 @@ func (c *Controller) begin(tx store.Tx, actor, id string, release *donav1.Releas
 	if err != nil {
 		return nil, err
 	}
-	missing, err := c.missing(tx, svc, variant, spec.GetRegions())
-	if err != nil {
+	if err := c.o.Rollouts.Expect(tx, svc, variant); err != nil {
 		return nil, err
-	}
-	reason := "all endpoints are ready"
-	if len(missing) > 0 {
-		reason = "waiting: " + strings.Join(missing, "; ")
-	}
-	if stays != "" {
-		reason += "; until then all traffic stays with " + stays
 	}
 	now := tx.Now().UnixMilli()
 	d := &statev1.DeploymentState{
-		Id: id, Service: svc, Spec: spec, Variant: variant, State: Waiting.proto(), Reason: reason,
+		Id: id, Service: svc, Spec: spec, Variant: variant, State: Waiting.proto(), Reason: "all endpoints are ready",
 		CreatedMs: now, UpdatedMs: now, LastTickMs: now, Transitions: 1,
+	}
+	if d.Leftovers, err = c.leftovers(tx, release); err != nil {
+		return nil, err
+	}
+	missing, err := c.missing(tx, d)
+	if err != nil {
+		return nil, err
+	}
+	if len(missing) > 0 {
+		d.Reason = "waiting: " + strings.Join(missing, "; ")
+	}
+	if stays != "" {
+		d.Reason += "; until then all traffic stays with " + stays
 	}
 	if err := c.forget(tx, svc); err != nil {
 		return nil, err
@@ -319,17 +333,30 @@ func (c *Controller) only(tx store.ReadTx, svc, variant string) (string, error) 
 	return serving[0], nil
 }
 
-// forget makes room: the oldest ended deployments go, their audit entries stay.
+// forget deletes the oldest deployments to make room for one more. The latest deployment of
+// a variant with endpoints goes last, because it records which release they run.
 func (c *Controller) forget(tx store.Tx, svc string) error {
-	entries, err := tx.Scan(deploymentIndex(svc), 0, store.MaxScore, 0)
+	history, err := loadDeployments(tx, svc)
+	if err != nil || len(history) < limits.DeploymentsKept {
+		return err
+	}
+	running, err := c.o.Plane.Variants(tx, svc)
 	if err != nil {
 		return err
 	}
-	for _, e := range entries[:max(0, len(entries)-limits.DeploymentsKept+1)] {
-		if err := tx.Delete(deploymentKey(svc, e.Member)); err != nil {
+	var latest, others []string
+	for _, d := range history {
+		if i := slices.Index(running, d.GetVariant()); i >= 0 {
+			latest, running = append(latest, d.GetId()), slices.Delete(running, i, i+1)
+		} else {
+			others = append(others, d.GetId())
+		}
+	}
+	for _, id := range append(latest, others...)[limits.DeploymentsKept-1:] {
+		if err := tx.Delete(deploymentKey(svc, id)); err != nil {
 			return err
 		}
-		if err := tx.IndexDelete(deploymentIndex(svc), e.Member); err != nil {
+		if err := tx.IndexDelete(deploymentIndex(svc), id); err != nil {
 			return err
 		}
 	}

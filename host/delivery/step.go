@@ -52,7 +52,7 @@ type State struct {
 	Phase    Phase
 	Waited   time.Duration // ticked while WAITING
 	LastTick time.Time
-	Rollout  string // Running: the rollout that it follows
+	Rollout  string // the rollout that moves or moved its traffic
 	Reason   string // why this phase; one line
 }
 
@@ -63,7 +63,7 @@ type Evidence struct {
 	Missing []string // what it waits for, each a phrase: endpoints, a region that is allowed
 	Away    string   // what else has to come back before traffic can move; empty = nothing
 	Blocked string   // why traffic must not move, and will not by waiting; empty = it may
-	Holder  string   // the variant that holds all traffic; empty = none does
+	Holder  string   // the variant that the deployment replaces; empty = none
 
 	Rollout    string // the service's newest rollout; empty = it never had one
 	RolloutEnd End    // how that one ended; NotEnded while it lives
@@ -161,7 +161,7 @@ func (d *Decision) move(e Evidence) {
 	d.finish(Succeeded, "all traffic goes to "+p.Variant)
 	d.Event = Switch
 	d.Weights = []Weight{{p.Variant, 100}}
-	if p.Strategy == donav1.StartDeploymentRequest_STRATEGY_BLUE_GREEN && e.Holder != "" && e.Holder != p.Variant {
+	if e.Holder != "" && e.Holder != p.Variant {
 		d.Next.Reason += "; " + e.Holder + " is at 0"
 		d.Weights = append(d.Weights, Weight{e.Holder, 0})
 	}

@@ -242,14 +242,16 @@ type ControlPlaneClient interface {
 	//
 	// Audit: `release.create`, without the configuration.
 	CreateRelease(ctx context.Context, in *CreateReleaseRequest, opts ...grpc.CallOption) (*Release, error)
-	// Deploys a release: waits until every region has an endpoint of its variant, then
+	// Deploys a release: waits until its variant has an endpoint in every region, none of
+	// another release and, for RECREATE and BLUE_GREEN, enough capacity. It then
 	// applies the strategy. Repeating the active deployment's request returns that
 	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
 	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
-	//     for another strategy.
+	//     for another strategy; min_capacity_percent or standby_seconds is out of range, or
+	//     set for CANARY.
 	//   - NOT_FOUND: the release does not exist.
 	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
 	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
@@ -261,8 +263,9 @@ type ControlPlaneClient interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `deployment.start`; `deployment.end` when a deployment finishes or is
-	// replaced.
+	// Audit: `deployment.start`; `deployment.end` when a deployment finishes, is
+	// replaced or is rolled back later; `rollout.start` and `rollout.promote` when
+	// RECREATE or BLUE_GREEN replaces a variant.
 	StartDeployment(ctx context.Context, in *StartDeploymentRequest, opts ...grpc.CallOption) (*Deployment, error)
 	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
 	// same rule again is a no-op.
@@ -897,14 +900,16 @@ type ControlPlaneServer interface {
 	//
 	// Audit: `release.create`, without the configuration.
 	CreateRelease(context.Context, *CreateReleaseRequest) (*Release, error)
-	// Deploys a release: waits until every region has an endpoint of its variant, then
+	// Deploys a release: waits until its variant has an endpoint in every region, none of
+	// another release and, for RECREATE and BLUE_GREEN, enough capacity. It then
 	// applies the strategy. Repeating the active deployment's request returns that
 	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
 	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
-	//     for another strategy.
+	//     for another strategy; min_capacity_percent or standby_seconds is out of range, or
+	//     set for CANARY.
 	//   - NOT_FOUND: the release does not exist.
 	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
 	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
@@ -916,8 +921,9 @@ type ControlPlaneServer interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `deployment.start`; `deployment.end` when a deployment finishes or is
-	// replaced.
+	// Audit: `deployment.start`; `deployment.end` when a deployment finishes, is
+	// replaced or is rolled back later; `rollout.start` and `rollout.promote` when
+	// RECREATE or BLUE_GREEN replaces a variant.
 	StartDeployment(context.Context, *StartDeploymentRequest) (*Deployment, error)
 	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
 	// same rule again is a no-op.

@@ -203,8 +203,9 @@ type DeploymentState struct {
 	EndedMs       int64                      `protobuf:"varint,9,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
 	WaitedMs      uint64                     `protobuf:"varint,10,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"` // ticked while WAITING
 	LastTickMs    int64                      `protobuf:"varint,11,opt,name=last_tick_ms,json=lastTickMs,proto3" json:"last_tick_ms,omitempty"`
-	RolloutId     string                     `protobuf:"bytes,12,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // CANARY: the rollout it began; empty = not yet
+	RolloutId     string                     `protobuf:"bytes,12,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // the rollout that moved its traffic; empty = none yet
 	Transitions   uint64                     `protobuf:"varint,13,opt,name=transitions,proto3" json:"transitions,omitempty"`             // taken so far, the start included
+	Leftovers     *Leftovers                 `protobuf:"bytes,14,opt,name=leftovers,proto3" json:"leftovers,omitempty"`                  // absent once the deployment has moved traffic
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,6 +331,66 @@ func (x *DeploymentState) GetTransitions() uint64 {
 	return 0
 }
 
+func (x *DeploymentState) GetLeftovers() *Leftovers {
+	if x != nil {
+		return x.Leftovers
+	}
+	return nil
+}
+
+// The endpoints that a variant had from another release when a deployment started.
+type Leftovers struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	InstanceIds    []uint64               `protobuf:"fixed64,1,rep,packed,name=instance_ids,json=instanceIds,proto3" json:"instance_ids,omitempty"`    // sorted
+	RegisteredByMs int64                  `protobuf:"varint,2,opt,name=registered_by_ms,json=registeredByMs,proto3" json:"registered_by_ms,omitempty"` // store clock; identifies the endpoints that have no instance ID
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Leftovers) Reset() {
+	*x = Leftovers{}
+	mi := &file_state_v1_delivery_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Leftovers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Leftovers) ProtoMessage() {}
+
+func (x *Leftovers) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_delivery_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Leftovers.ProtoReflect.Descriptor instead.
+func (*Leftovers) Descriptor() ([]byte, []int) {
+	return file_state_v1_delivery_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Leftovers) GetInstanceIds() []uint64 {
+	if x != nil {
+		return x.InstanceIds
+	}
+	return nil
+}
+
+func (x *Leftovers) GetRegisteredByMs() int64 {
+	if x != nil {
+		return x.RegisteredByMs
+	}
+	return 0
+}
+
 var File_state_v1_delivery_proto protoreflect.FileDescriptor
 
 const file_state_v1_delivery_proto_rawDesc = "" +
@@ -345,7 +406,7 @@ const file_state_v1_delivery_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x02 \x01(\x03R\tcreatedMs\":\n" +
 	"\fReleaseState\x12*\n" +
-	"\arelease\x18\x01 \x01(\v2\x10.dona.v1.ReleaseR\arelease\"\xac\x03\n" +
+	"\arelease\x18\x01 \x01(\v2\x10.dona.v1.ReleaseR\arelease\"\xdf\x03\n" +
 	"\x0fDeploymentState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x123\n" +
@@ -364,7 +425,11 @@ const file_state_v1_delivery_proto_rawDesc = "" +
 	"lastTickMs\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\f \x01(\tR\trolloutId\x12 \n" +
-	"\vtransitions\x18\r \x01(\x04R\vtransitionsB\x97\x01\n" +
+	"\vtransitions\x18\r \x01(\x04R\vtransitions\x121\n" +
+	"\tleftovers\x18\x0e \x01(\v2\x13.state.v1.LeftoversR\tleftovers\"X\n" +
+	"\tLeftovers\x12!\n" +
+	"\finstance_ids\x18\x01 \x03(\x06R\vinstanceIds\x12(\n" +
+	"\x10registered_by_ms\x18\x02 \x01(\x03R\x0eregisteredByMsB\x97\x01\n" +
 	"\fcom.state.v1B\rDeliveryProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -379,27 +444,29 @@ func file_state_v1_delivery_proto_rawDescGZIP() []byte {
 	return file_state_v1_delivery_proto_rawDescData
 }
 
-var file_state_v1_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_state_v1_delivery_proto_goTypes = []any{
 	(*Delivery)(nil),                  // 0: state.v1.Delivery
 	(*ArtifactState)(nil),             // 1: state.v1.ArtifactState
 	(*ReleaseState)(nil),              // 2: state.v1.ReleaseState
 	(*DeploymentState)(nil),           // 3: state.v1.DeploymentState
-	(*v1.Artifact)(nil),               // 4: dona.v1.Artifact
-	(*v1.Release)(nil),                // 5: dona.v1.Release
-	(*v1.StartDeploymentRequest)(nil), // 6: dona.v1.StartDeploymentRequest
-	(v1.Deployment_State)(0),          // 7: dona.v1.Deployment.State
+	(*Leftovers)(nil),                 // 4: state.v1.Leftovers
+	(*v1.Artifact)(nil),               // 5: dona.v1.Artifact
+	(*v1.Release)(nil),                // 6: dona.v1.Release
+	(*v1.StartDeploymentRequest)(nil), // 7: dona.v1.StartDeploymentRequest
+	(v1.Deployment_State)(0),          // 8: dona.v1.Deployment.State
 }
 var file_state_v1_delivery_proto_depIdxs = []int32{
-	4, // 0: state.v1.ArtifactState.artifact:type_name -> dona.v1.Artifact
-	5, // 1: state.v1.ReleaseState.release:type_name -> dona.v1.Release
-	6, // 2: state.v1.DeploymentState.spec:type_name -> dona.v1.StartDeploymentRequest
-	7, // 3: state.v1.DeploymentState.state:type_name -> dona.v1.Deployment.State
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	5, // 0: state.v1.ArtifactState.artifact:type_name -> dona.v1.Artifact
+	6, // 1: state.v1.ReleaseState.release:type_name -> dona.v1.Release
+	7, // 2: state.v1.DeploymentState.spec:type_name -> dona.v1.StartDeploymentRequest
+	8, // 3: state.v1.DeploymentState.state:type_name -> dona.v1.Deployment.State
+	4, // 4: state.v1.DeploymentState.leftovers:type_name -> state.v1.Leftovers
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_delivery_proto_init() }
@@ -413,7 +480,7 @@ func file_state_v1_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_delivery_proto_rawDesc), len(file_state_v1_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

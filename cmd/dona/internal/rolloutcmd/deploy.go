@@ -1,6 +1,7 @@
 package rolloutcmd
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -19,7 +20,8 @@ import (
 
 func deployCommand(a *cliapp.App) *cobra.Command {
 	return cliapp.Group("deploy", "Start and watch deployments of a service",
-		deployStartCommand(a), deployStatusCommand(a), deployWatchCommand(a))
+		deployStartCommand(a), deployStatusCommand(a), deployWatchCommand(a),
+		controlCommand(a, "rollback", "Return all traffic to the previous variant and quarantine the new one", donav1.ControlRolloutRequest_ACTION_ROLLBACK))
 }
 
 var strategies = map[string]donav1.StartDeploymentRequest_Strategy{
@@ -42,10 +44,11 @@ func deployStartCommand(a *cliapp.App) *cobra.Command {
 		Use:   "start SERVICE --release NUMBER --strategy STRATEGY",
 		Short: "Deploy a release",
 		Long: `Deploy a release. The deployment waits until the release's variant has an endpoint
-in each --region, then shifts traffic:
+in each --region and none of another release, then shifts traffic:
 
-  recreate    all traffic immediately
-  blue-green  all traffic immediately; the previous variant stays at weight 0
+  blue-green  all traffic, once it has as many endpoints as the previous variant,
+              which stays on standby
+  recreate    the same, but the release may reuse the variant that serves
   canary      in steps, with the flags of "dona rollout start"
 
   dona deploy start checkout --release 7 --strategy canary --stable v1 \
@@ -100,11 +103,19 @@ func (f *deployFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 	}
 	var err error
 	flags.Visit(func(flag *pflag.Flag) {
-		if f.rollout.has(flag.Name) {
+		if f.rollout.has(flag.Name) && flag.Name != "min-capacity" && flag.Name != "standby" {
 			err = cliapp.Usagef("--%s requires --strategy canary", flag.Name)
 		}
 	})
-	return request, err
+	if err != nil {
+		return nil, err
+	}
+	settings, err := f.rollout.settings.parse(a, &f.rollout.queries)
+	if err != nil {
+		return nil, err
+	}
+	request.MinCapacityPercent, request.StandbySeconds = settings.MinCapacityPercent, settings.StandbySeconds
+	return request, nil
 }
 
 // has reports whether add defines a flag of that name.
@@ -115,9 +126,13 @@ func (f *startFlags) has(name string) bool {
 }
 
 func startDeployment(a *cliapp.App, c *cliapp.Conn, service string, request *donav1.StartDeploymentRequest, f *deployFlags) error {
+	settings := cmp.Or(request.Canary, &donav1.StartRolloutRequest{MinCapacityPercent: request.MinCapacityPercent, StandbySeconds: request.StandbySeconds})
+	if err := requireSupport(c, service, settings); err != nil {
+		return err
+	}
 	d, err := cliapp.Call(c, "deployment of "+service, c.Control.StartDeployment, request)
 	if err != nil {
-		return err
+		return explainOldHost(c, err)
 	}
 	if !f.watch {
 		return a.Print(d, func() []string { return []string{render.DeploymentLine(service, d)} })

@@ -1,0 +1,153 @@
+package delivery
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// missing lists what a deployment waits for before traffic can move to its variant.
+func (c *Controller) missing(tx store.ReadTx, d *statev1.DeploymentState) ([]string, error) {
+	missing, err := c.missingRegions(tx, d)
+	if err != nil || len(missing) > 0 {
+		return missing, err
+	}
+	// Traffic goes to a whole variant, so one endpoint of another release is too many.
+	if n, err := c.otherReleaseEndpoints(tx, d); err != nil || n > 0 {
+		return []string{fmt.Sprintf("endpoints of %s that run another release: %d; replace them, or register them with --release %s if they run this one",
+			d.GetVariant(), n, d.GetSpec().GetReleaseId())}, err
+	}
+	if d.GetSpec().GetStrategy() == canary {
+		return nil, nil // each step of its rollout waits for capacity
+	}
+	return c.missingCapacity(tx, d)
+}
+
+// missingRegions requires an eligible endpoint in each of the deployment's regions, or
+// anywhere if it has none.
+func (c *Controller) missingRegions(tx store.ReadTx, d *statev1.DeploymentState) (missing []string, err error) {
+	service, variant, regions := d.GetService(), d.GetVariant(), d.GetSpec().GetRegions()
+	if len(regions) == 0 {
+		n, err := c.o.Plane.LegalEndpoints(tx, service, variant)
+		if err == nil && n == 0 {
+			missing = []string{fmt.Sprintf("no eligible endpoint of %s", variant)}
+		}
+		return missing, err
+	}
+	for _, region := range regions {
+		n, allowed, err := c.o.Plane.LegalIn(tx, service, variant, region)
+		switch {
+		case err != nil:
+			return nil, err
+		case !allowed:
+			missing = append(missing, fmt.Sprintf("the residency policy does not allow %s", region))
+		case n == 0:
+			missing = append(missing, fmt.Sprintf("no endpoint of %s in %s", variant, region))
+		}
+	}
+	return missing, nil
+}
+
+// missingCapacity compares the variant's endpoint count with that of the variant it replaces.
+func (c *Controller) missingCapacity(tx store.ReadTx, d *statev1.DeploymentState) ([]string, error) {
+	previous, err := c.previous(tx, d.GetService(), d.GetVariant())
+	if err != nil || previous == "" {
+		return nil, err
+	}
+	serving, err := c.o.Plane.LegalEndpoints(tx, d.GetService(), previous)
+	if err != nil {
+		return nil, err
+	}
+	percent := 100
+	if p := d.GetSpec().MinCapacityPercent; p != nil {
+		percent = int(*p)
+	}
+	have, err := c.o.Plane.LegalEndpoints(tx, d.GetService(), d.GetVariant())
+	if need := (serving*percent + 99) / 100; have < need {
+		return []string{fmt.Sprintf("%s has %d of the %d endpoints required to replace %s; see --min-capacity", d.GetVariant(), have, need, previous)}, err
+	}
+	return nil, err
+}
+
+// previous returns the variant with the most weight, other than the one being deployed. It is
+// empty if no other variant has weight.
+func (c *Controller) previous(tx store.ReadTx, service, variant string) (string, error) {
+	w, _, err := c.o.Plane.Weights(tx, service)
+	var largest *donav1.VariantWeight
+	for _, v := range w.GetWeights() {
+		if v.GetVariant() != variant && v.GetWeight() > largest.GetWeight() {
+			largest = v
+		}
+	}
+	return largest.GetVariant(), err
+}
+
+// otherReleaseEndpoints counts the variant's endpoints that state another release, or that
+// state none and were left over from one. Those that are shutting down do not count.
+func (c *Controller) otherReleaseEndpoints(tx store.ReadTx, d *statev1.DeploymentState) (n int, err error) {
+	instances, err := c.o.Plane.Instances(tx, d.GetService(), d.GetVariant())
+	for _, e := range instances {
+		switch {
+		case e.GetDraining() && !e.GetFailed():
+		case e.GetReleaseId() != "":
+			if e.GetReleaseId() != d.GetSpec().GetReleaseId() {
+				n++
+			}
+		case isLeftover(d.GetLeftovers(), e):
+			n++
+		}
+	}
+	return n, err
+}
+
+// isLeftover prefers the instance ID, which stays the same when a process reconnects and
+// changes when it restarts.
+func isLeftover(l *statev1.Leftovers, e *statev1.EndpointState) bool {
+	if l == nil {
+		return false
+	}
+	if e.GetInstanceId() == 0 {
+		return e.GetRegisteredMs() <= l.GetRegisteredByMs()
+	}
+	_, found := slices.BinarySearch(l.GetInstanceIds(), e.GetInstanceId())
+	return found
+}
+
+// leftovers identifies the current endpoints of the release's variant if its last deployment
+// was of a different build. Otherwise the endpoints are assumed to run this release.
+func (c *Controller) leftovers(tx store.ReadTx, release *donav1.Release) (*statev1.Leftovers, error) {
+	history, err := loadDeployments(tx, release.GetService())
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(history, func(d *statev1.DeploymentState) bool { return d.GetVariant() == release.GetVariant() })
+	if i < 0 {
+		return nil, nil
+	}
+	if same, err := sameBuild(tx, history[i].GetSpec().GetReleaseId(), release); err != nil || same {
+		return history[i].GetLeftovers(), err // a retry waits for the same endpoints to go
+	}
+	instances, err := c.o.Plane.Instances(tx, release.GetService(), release.GetVariant())
+	l := &statev1.Leftovers{RegisteredByMs: tx.Now().UnixMilli()}
+	for _, e := range instances {
+		l.InstanceIds = append(l.InstanceIds, e.GetInstanceId())
+	}
+	slices.Sort(l.InstanceIds)
+	return l, err
+}
+
+// sameBuild reports whether the release with that ID has the same artifact and configuration
+// as release. A deleted release does not.
+func sameBuild(tx store.ReadTx, id string, release *donav1.Release) (bool, error) {
+	service, number, err := parseReleaseID(id)
+	if err != nil {
+		return false, err
+	}
+	other, err := loadRelease(tx, service, number)
+	return other.GetArtifactId() == release.GetArtifactId() && maps.Equal(other.GetConfig(), release.GetConfig()), err
+}
