@@ -359,7 +359,8 @@ func (c *Controller) switchTraffic(tx store.Tx, d *statev1.DeploymentState, spli
 		return "", c.o.Plane.PutWeights(tx, d.GetService(), weights(split), "")
 	}
 	return c.o.Rollouts.Switch(tx, c.actor(), &donav1.StartRolloutRequest{
-		Service: d.GetService(), CanaryVariant: d.GetVariant(), StableVariant: split[1].Variant, StandbySeconds: d.GetSpec().StandbySeconds,
+		Service: d.GetService(), CanaryVariant: d.GetVariant(), StableVariant: split[1].Variant,
+		StandbySeconds: d.GetSpec().StandbySeconds, MinCapacityPercent: d.GetSpec().MinCapacityPercent,
 	}, fmt.Sprintf("%s deployment of %s", strategyName(d.GetSpec().GetStrategy()), d.GetSpec().GetReleaseId()))
 }
 

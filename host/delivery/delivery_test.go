@@ -213,10 +213,10 @@ func TestRecreate(t *testing.T) {
 			t.Errorf("%s has revision %d, the deployment %d", other, w.version(other), w.version(key))
 		}
 	}
-	if got := w.kinds(); got != "artifact.register release.create deployment.start deployment.end" {
+	if got := w.kinds(); got != "artifact.register release.create deployment.start rollout.start rollout.promote deployment.end" {
 		t.Errorf("the chain is %s", got)
 	}
-	e := w.chain()[3]
+	e := w.chain()[5]
 	if e.Actor != "host:h1" || e.Detail["state"] != "SUCCEEDED" || e.Detail["strategy"] != "RECREATE" || e.Detail["id"] != d.Id || e.Detail["release_id"] != r.Id {
 		t.Errorf("the end is told as %v", e)
 	}
@@ -595,7 +595,7 @@ func TestTwoHosts(t *testing.T) {
 			})
 		}
 		all.Wait()
-		want := "deployment.start deployment.end"
+		want := "deployment.start rollout.start rollout.promote deployment.end"
 		if strategy == canary {
 			want = "deployment.start rollout.start"
 		}

@@ -74,17 +74,39 @@ func (c *Controller) missingCapacity(tx store.ReadTx, d *statev1.DeploymentState
 	return nil, err
 }
 
-// previous returns the variant with the most weight, other than the one being deployed. It is
-// empty if no other variant has weight.
+// previous returns the variant that a deployment of variant replaces: the other one with the most
+// weight or, in a service without weights, the most endpoints. It is empty if there is none.
 func (c *Controller) previous(tx store.ReadTx, service, variant string) (string, error) {
 	w, _, err := c.o.Plane.Weights(tx, service)
+	if err != nil {
+		return "", err
+	}
+	shares := w.GetWeights()
+	if len(shares) == 0 {
+		if shares, err = c.endpointShares(tx, service); err != nil {
+			return "", err
+		}
+	}
 	var largest *donav1.VariantWeight
-	for _, v := range w.GetWeights() {
+	for _, v := range shares {
 		if v.GetVariant() != variant && v.GetWeight() > largest.GetWeight() {
 			largest = v
 		}
 	}
-	return largest.GetVariant(), err
+	return largest.GetVariant(), nil
+}
+
+// endpointShares weights each variant by its number of eligible endpoints.
+func (c *Controller) endpointShares(tx store.ReadTx, service string) (shares []*donav1.VariantWeight, err error) {
+	variants, err := c.o.Plane.Variants(tx, service)
+	for _, v := range variants {
+		n, err := c.o.Plane.LegalEndpoints(tx, service, v)
+		if err != nil {
+			return nil, err
+		}
+		shares = append(shares, &donav1.VariantWeight{Variant: v, Weight: uint32(n)})
+	}
+	return shares, err
 }
 
 // otherReleaseEndpoints counts the variant's endpoints that state another release, or that

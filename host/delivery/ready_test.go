@@ -155,3 +155,13 @@ func TestMinCapacityOfADeployment(t *testing.T) {
 	w.endpoints("green", "eu", 2)
 	w.tickTo(stateSucceeded, "", "green=100 blue=0")
 }
+
+func TestSwitchOfAServiceWithoutWeights(t *testing.T) {
+	w := newWorld(t)
+	w.endpoints("blue", "eu", 3)
+	w.endpoints("green", "eu", 1)
+	w.start(deployment(w.release("2", "green"), blueGreen))
+	w.tickTo(stateWaiting, "green has 1 of the 3 endpoints", "")
+	w.endpoints("green", "eu", 3)
+	w.tickTo(stateSucceeded, "", "green=100 blue=0")
+}
