@@ -117,6 +117,7 @@ func (r *secretResolver) servers(key string, configured []config.PluginServer, o
 			BearerToken: r.one(key+".bearer_token", c.BearerToken), Headers: r.all(key+".headers", c.Headers),
 			CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, ServerName: c.ServerName,
 		}
+		s.Name, s.SigV4, s.OAuth2 = c.Name, r.sigV4(key+".sigv4", c.SigV4), r.oauth2(key+".oauth2", c.OAuth2, out)
 		for _, name := range slices.Sorted(maps.Keys(c.Headers)) {
 			if c.Headers[name].Value == "" || credentialHeader.MatchString(name) {
 				s.SecretHeaders = append(s.SecretHeaders, name)
