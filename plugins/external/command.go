@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/netip"
 	"os"
 	"path"
@@ -14,7 +15,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
@@ -31,7 +34,7 @@ const (
 // Placeholder matches a variable in a command's argument, such as {{host}}.
 var Placeholder = regexp.MustCompile(`\{\{\w+\}\}`)
 
-var placeholders = []string{"host", "hostname", "port", "address", "service", "canary", "stable", "rollout", "step", "percent", "requests", "errors"}
+var placeholders = append([]string{"host", "hostname", "port", "address"}, slices.Sorted(maps.Keys(placeholder.Values(nil, time.Time{})))...)
 
 // A Command is a pinned program with fixed arguments, for the exec built-ins.
 type Command struct {

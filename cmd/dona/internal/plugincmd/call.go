@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/placeholder"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -68,6 +69,10 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 				}
 				c.check.Labels[key] = value
 			}
+			c.evaluate.CanaryAddresses = strings.Fields(c.check.EndpointAddress)
+			if q.Query, err = placeholder.Expand(q.Query, placeholder.Values(c.evaluate, time.Now()), nil); err != nil {
+				return cliapp.Usagef("--query has an %v", err)
+			}
 			reply, log, err := callPlugin(cmd.Context(), c)
 			for _, line := range log {
 				fmt.Fprintln(a.Stderr, render.Clean(line))
@@ -85,7 +90,7 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 	fl := cmd.Flags()
 	fl.StringVar(&config, "config", "", "plugin configuration: JSON or @FILE")
 	fl.StringArrayVar(&env, "env", nil, "NAME=VALUE, or NAME to pass on a variable; repeatable")
-	fl.StringVar(&c.check.EndpointAddress, "address", "", "HOST:PORT that a probe checks")
+	fl.StringVar(&c.check.EndpointAddress, "address", "", "HOST:PORT that a probe checks, or of the canary in an analysis")
 	fl.StringVar(&c.check.Variant, "variant", "v1", "variant of the endpoint that a probe checks")
 	fl.StringArrayVar(&labels, "label", nil, "KEY=VALUE label of that endpoint; repeatable")
 	fl.StringVar(&q.Name, "name", "trial", "name of the analysis check")
