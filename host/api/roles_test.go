@@ -56,8 +56,8 @@ func TestAuthorizationMatrix(t *testing.T) {
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
-		watches  = "WatchConfig WatchIngress GetDrainStatus "
-		reads    = "Diff Export GetStatus WatchStatus ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
+		watches  = "WatchConfig WatchIngress GetDrainStatus WatchVariant "
+		reads    = "Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability "
 		deployer = reads + "Apply SetFlag StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
@@ -111,7 +111,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("Export GetStatus WatchStatus ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("Export GetStatus WatchStatus WatchVariant ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m
