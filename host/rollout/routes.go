@@ -127,7 +127,7 @@ func (s State) routesCheck(e Evidence) (c Check, applies bool) {
 		return c.with(Pass, "%d of %d routes pass so far", len(declared)-len(undecided), len(declared)), len(declared) > 0
 	}
 	if len(e.Traffic.routes) == 0 && e.Counts.Requests > 0 {
-		undecided = append(undecided, "only dona proxy and the current Go SDK report routes")
+		undecided = append(undecided, "xDS clients, and SDKs and proxies up to 0.2.0, report no routes")
 	}
 	return c.with(Missing, "%s", strings.Join(undecided, "; ")), true
 }

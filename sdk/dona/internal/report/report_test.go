@@ -526,3 +526,26 @@ func TestDroppedDecisionsSkipASequenceNumber(t *testing.T) {
 		}
 	})
 }
+
+func TestManyRoutesLoseNoCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box, p := &inbox{}, program(t)
+		r := start(box)
+		const calls = 2000 // more than a batch has items
+		for n := range calls {
+			r.Outcome(p, 0, report.Outcome{Success: true, Route: fmt.Sprint("/scan/", n)})
+		}
+		if err := r.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var reported uint32
+		for _, b := range box.all() {
+			for _, c := range b.Calls {
+				reported += c.Count
+			}
+		}
+		if reported != calls {
+			t.Errorf("%d of %d calls were reported", reported, calls)
+		}
+	})
+}
