@@ -46,7 +46,8 @@ func rolloutJob() ([]row, string, error) {
 	fmt.Fprintf(&b, "\nEach cell covers %d rollouts (seed %d) with steps of 5, 25, 50 and 100%% for 30 s each, independent failures, "+
 		"one evaluation per second and one second of reporting delay. Pairs are the median and the 99th percentile. "+
 		"The goal for the sequential gate is at most 0.1%% for both error rates.\n", simulatedRollouts, simulationSeed)
-	return nil, b.String(), nil
+	routes, err := routeTable()
+	return nil, b.String() + "\n" + routes, err
 }
 
 func medianAndTail(values []int) string {
