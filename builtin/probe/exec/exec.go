@@ -69,7 +69,7 @@ var (
 func values(req *pluginv1.CheckRequest, hostname string, to netip.AddrPort) map[string]string {
 	all := map[string]string{"hostname": hostname, "host": to.Addr().String(), "port": strconv.Itoa(int(to.Port())), "address": to.String()}
 	addIfSafe := func(name, value string) {
-		if _, err := (command.Command{}).Expand(map[string]string{name: value}); err == nil {
+		if _, err := (command.Command{}).Expand(map[string]string{"value": value}); err == nil {
 			all[name] = value
 		}
 	}
