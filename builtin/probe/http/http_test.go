@@ -293,7 +293,7 @@ func TestConfig(t *testing.T) {
 		"two slashes":     {probe.Config{Path: "//evil.example/"}, "path"},
 		"a URL":           {probe.Config{Path: "http://evil.example/"}, "path"},
 		"a line break":    {probe.Config{Path: "/a\r\nHost: b"}, "path"},
-		"status":          {probe.Config{ExpectStatus: []uint32{200, 404}}, "expect_status[1]"},
+		"status":          {probe.Config{ExpectStatus: []uint32{200, 600}}, "expect_status[1]"},
 		"many statuses":   {probe.Config{ExpectStatus: make([]uint32, 65)}, "the limit is 64"},
 		"host":            {probe.Config{Host: "a/b"}, "host"},
 		"host line break": {probe.Config{Host: "a\nb"}, "host"},
