@@ -168,7 +168,7 @@ func TestBadFiles(t *testing.T) {
 		{"backoff", "dev: true\nplugins: {backoff: {min: 2m}}\n", ":2:26", "plugins.backoff.min", "must not exceed"},
 		{"plugin twice", "dev: true\nplugins:\n  strategy:\n    a: {}\n    a: {}\n", ":5:5", "plugins.strategy.a", "specified twice"},
 		{"plugin key", "dev: true\nplugins:\n  strategy:\n    a: {nope: 1}\n", ":4:9", "plugins.strategy.a.nope", "valid keys:"},
-		{"plugin deadline", "dev: true\nplugins:\n  strategy:\n    a: {deadline: 2h}\n", ":4:19", "plugins.strategy.a.deadline", "between 1ms and 1m"},
+		{"plugin deadline", "dev: true\nplugins:\n  strategy:\n    a: {deadline: 2h}\n", ":4:19", "plugins.strategy.a.deadline", "between 1ms and 30m"},
 		{"plugin address space", "dev: true\nplugins:\n  strategy:\n    a: {maxAddressSpaceMiB: 1023}\n", ":4:29", "plugins.strategy.a.maxAddressSpaceMiB", "between 1024 and 1048576"},
 		{"plugin concurrency", "dev: true\nplugins:\n  strategy:\n    a: {maxConcurrency: 0}\n", ":4:25", "plugins.strategy.a.maxConcurrency", "between 1 and 1024"},
 		{"plugin env", "dev: true\nplugins:\n  strategy:\n    a: {env: {\"A=B\": c}}\n", ":4:15", "plugins.strategy.a.env.A=B", "name without ="},
