@@ -117,9 +117,10 @@ type ListPluginsReply struct {
 	Plugins []*PluginStatus        `protobuf:"bytes,1,rep,name=plugins,proto3" json:"plugins,omitempty"`
 	// Installed plugins of the other hosts: host_id, kind, name, version, source, state,
 	// reason, digest and last error. Built-ins are omitted.
-	OtherHosts    []*PluginStatus `protobuf:"bytes,2,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OtherHosts     []*PluginStatus  `protobuf:"bytes,2,rep,name=other_hosts,json=otherHosts,proto3" json:"other_hosts,omitempty"`
+	ClusterPlugins []*ClusterPlugin `protobuf:"bytes,3,rep,name=cluster_plugins,json=clusterPlugins,proto3" json:"cluster_plugins,omitempty"` // none while the store is unavailable
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListPluginsReply) Reset() {
@@ -166,10 +167,18 @@ func (x *ListPluginsReply) GetOtherHosts() []*PluginStatus {
 	return nil
 }
 
+func (x *ListPluginsReply) GetClusterPlugins() []*ClusterPlugin {
+	if x != nil {
+		return x.ClusterPlugins
+	}
+	return nil
+}
+
 type PluginRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // strategy, probe, analysis
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	AllMembers    bool                   `protobuf:"varint,3,opt,name=all_members,json=allMembers,proto3" json:"all_members,omitempty"` // ReloadPlugin: also on the other hosts and, for a probe, the checkers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +227,13 @@ func (x *PluginRequest) GetName() string {
 	return ""
 }
 
+func (x *PluginRequest) GetAllMembers() bool {
+	if x != nil {
+		return x.AllMembers
+	}
+	return false
+}
+
 type PluginStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -237,6 +253,9 @@ type PluginStatus struct {
 	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // error of the most recent failed call
 	LastErrorUnix int64                  `protobuf:"varint,16,opt,name=last_error_unix,json=lastErrorUnix,proto3" json:"last_error_unix,omitempty"`
 	HostId        string                 `protobuf:"bytes,17,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"` // set in other_hosts
+	// With all_members, if there are several: the result of the reload on each. A failure is
+	// then reported here instead of as an error.
+	Members       []*PluginMember `protobuf:"bytes,18,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -388,6 +407,13 @@ func (x *PluginStatus) GetHostId() string {
 		return x.HostId
 	}
 	return ""
+}
+
+func (x *PluginStatus) GetMembers() []*PluginMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
 }
 
 type TailPluginLogsRequest struct {
@@ -2106,15 +2132,18 @@ var File_dona_v1_host_proto protoreflect.FileDescriptor
 
 const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/host.proto\x12\adona.v1\"\x14\n" +
-	"\x12ListPluginsRequest\"{\n" +
+	"\x12dona/v1/host.proto\x12\adona.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\x14\n" +
+	"\x12ListPluginsRequest\"\xbc\x01\n" +
 	"\x10ListPluginsReply\x12/\n" +
 	"\aplugins\x18\x01 \x03(\v2\x15.dona.v1.PluginStatusR\aplugins\x126\n" +
 	"\vother_hosts\x18\x02 \x03(\v2\x15.dona.v1.PluginStatusR\n" +
-	"otherHosts\"7\n" +
+	"otherHosts\x12?\n" +
+	"\x0fcluster_plugins\x18\x03 \x03(\v2\x16.dona.v1.ClusterPluginR\x0eclusterPlugins\"X\n" +
 	"\rPluginRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xcb\x03\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +
+	"\vall_members\x18\x03 \x01(\bR\n" +
+	"allMembers\"\xfc\x03\n" +
 	"\fPluginStatus\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2136,7 +2165,8 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"last_error\x18\x0f \x01(\tR\tlastError\x12&\n" +
 	"\x0flast_error_unix\x18\x10 \x01(\x03R\rlastErrorUnix\x12\x17\n" +
-	"\ahost_id\x18\x11 \x01(\tR\x06hostId\"k\n" +
+	"\ahost_id\x18\x11 \x01(\tR\x06hostId\x12/\n" +
+	"\amembers\x18\x12 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\"k\n" +
 	"\x15TailPluginLogsRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -2344,56 +2374,60 @@ var file_dona_v1_host_proto_goTypes = []any{
 	(*PruneAuditReply)(nil),          // 32: dona.v1.PruneAuditReply
 	(*ReadAuditFileRequest)(nil),     // 33: dona.v1.ReadAuditFileRequest
 	(*ReadAuditFileReply)(nil),       // 34: dona.v1.ReadAuditFileReply
+	(*ClusterPlugin)(nil),            // 35: dona.v1.ClusterPlugin
+	(*PluginMember)(nil),             // 36: dona.v1.PluginMember
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
 	4,  // 1: dona.v1.ListPluginsReply.other_hosts:type_name -> dona.v1.PluginStatus
-	30, // 2: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
-	14, // 3: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
-	23, // 4: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
-	26, // 5: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
-	0,  // 6: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
-	1,  // 7: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
-	3,  // 8: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
-	3,  // 9: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
-	5,  // 10: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
-	7,  // 11: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
-	9,  // 12: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
-	10, // 13: dona.v1.HostAdmin.ReleaseStore:input_type -> dona.v1.ReleaseStoreRequest
-	12, // 14: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
-	15, // 15: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
-	17, // 16: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
-	19, // 17: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
-	21, // 18: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
-	24, // 19: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
-	27, // 20: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
-	28, // 21: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
-	29, // 22: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	31, // 23: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
-	33, // 24: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
-	2,  // 25: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 26: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 27: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 28: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 29: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 30: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 31: dona.v1.HostAdmin.ReleaseStore:output_type -> dona.v1.ReleaseStoreReply
-	13, // 32: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	16, // 33: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	18, // 34: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	20, // 35: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	22, // 36: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
-	25, // 37: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
-	26, // 38: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
-	26, // 39: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
-	30, // 40: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	32, // 41: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
-	34, // 42: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
-	25, // [25:43] is the sub-list for method output_type
-	7,  // [7:25] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	35, // 2: dona.v1.ListPluginsReply.cluster_plugins:type_name -> dona.v1.ClusterPlugin
+	36, // 3: dona.v1.PluginStatus.members:type_name -> dona.v1.PluginMember
+	30, // 4: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
+	14, // 5: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
+	23, // 6: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
+	26, // 7: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
+	0,  // 8: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
+	1,  // 9: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
+	3,  // 10: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
+	3,  // 11: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
+	5,  // 12: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
+	7,  // 13: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
+	9,  // 14: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
+	10, // 15: dona.v1.HostAdmin.ReleaseStore:input_type -> dona.v1.ReleaseStoreRequest
+	12, // 16: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
+	15, // 17: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
+	17, // 18: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
+	19, // 19: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
+	21, // 20: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
+	24, // 21: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
+	27, // 22: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
+	28, // 23: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
+	29, // 24: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
+	31, // 25: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
+	33, // 26: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
+	2,  // 27: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 28: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 29: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 30: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 31: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 32: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 33: dona.v1.HostAdmin.ReleaseStore:output_type -> dona.v1.ReleaseStoreReply
+	13, // 34: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	16, // 35: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	18, // 36: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	20, // 37: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	22, // 38: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
+	25, // 39: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
+	26, // 40: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
+	26, // 41: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
+	30, // 42: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	32, // 43: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
+	34, // 44: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
+	27, // [27:45] is the sub-list for method output_type
+	9,  // [9:27] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_host_proto_init() }
@@ -2401,6 +2435,7 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
+	file_dona_v1_cluster_plugins_proto_init()
 	file_dona_v1_host_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

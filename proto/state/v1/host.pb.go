@@ -7,6 +7,7 @@
 package statev1
 
 import (
+	v1 "github.com/dodona-project/dodona/proto/dona/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -483,11 +484,56 @@ func (x *JobLease) GetExpiresMs() int64 {
 	return 0
 }
 
+// plugin/wanted/tasks: the trials and reloads in progress.
+type PluginTasks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tasks         []*v1.PluginTask       `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PluginTasks) Reset() {
+	*x = PluginTasks{}
+	mi := &file_state_v1_host_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PluginTasks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PluginTasks) ProtoMessage() {}
+
+func (x *PluginTasks) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PluginTasks.ProtoReflect.Descriptor instead.
+func (*PluginTasks) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PluginTasks) GetTasks() []*v1.PluginTask {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
 var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\"\xf3\x01\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xf3\x01\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -526,7 +572,9 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x03 \x01(\x03R\texpiresMsB\x93\x01\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"8\n" +
+	"\vPluginTasks\x12)\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x13.dona.v1.PluginTaskR\x05tasksB\x93\x01\n" +
 	"\fcom.state.v1B\tHostProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -541,24 +589,27 @@ func file_state_v1_host_proto_rawDescGZIP() []byte {
 	return file_state_v1_host_proto_rawDescData
 }
 
-var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_state_v1_host_proto_goTypes = []any{
-	(*HostRecord)(nil),  // 0: state.v1.HostRecord
-	(*Adopted)(nil),     // 1: state.v1.Adopted
-	(*Replicas)(nil),    // 2: state.v1.Replicas
-	(*Owner)(nil),       // 3: state.v1.Owner
-	(*HostPlugin)(nil),  // 4: state.v1.HostPlugin
-	(*HostPlugins)(nil), // 5: state.v1.HostPlugins
-	(*JobLease)(nil),    // 6: state.v1.JobLease
+	(*HostRecord)(nil),    // 0: state.v1.HostRecord
+	(*Adopted)(nil),       // 1: state.v1.Adopted
+	(*Replicas)(nil),      // 2: state.v1.Replicas
+	(*Owner)(nil),         // 3: state.v1.Owner
+	(*HostPlugin)(nil),    // 4: state.v1.HostPlugin
+	(*HostPlugins)(nil),   // 5: state.v1.HostPlugins
+	(*JobLease)(nil),      // 6: state.v1.JobLease
+	(*PluginTasks)(nil),   // 7: state.v1.PluginTasks
+	(*v1.PluginTask)(nil), // 8: dona.v1.PluginTask
 }
 var file_state_v1_host_proto_depIdxs = []int32{
 	5, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
 	4, // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	8, // 2: state.v1.PluginTasks.tasks:type_name -> dona.v1.PluginTask
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_host_proto_init() }
@@ -572,7 +623,7 @@ func file_state_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_host_proto_rawDesc), len(file_state_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
