@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/pluginpins"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -29,8 +30,9 @@ type HostAdmin struct {
 	Stopping <-chan struct{} // closed when streams have to end
 
 	Operate    StoreOperations
-	Identities *identity.Issuer // nil: this host issues none, or waits for its store
-	Archive    *audit.Retention // nil while the host waits for its store
+	Identities *identity.Issuer    // nil: this host issues none, or waits for its store
+	Archive    *audit.Retention    // nil while the host waits for its store
+	Pins       *pluginpins.Service // likewise
 }
 
 // GetHost shows what this host is and how it is. It answers while the store does not.

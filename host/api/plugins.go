@@ -1,12 +1,15 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc/metadata"
@@ -31,6 +34,8 @@ const (
 	maxTail     = 1000 // lines
 	defaultTail = 100
 	namesShown  = 20 // of plugins, in an error
+
+	pinListTimeout = 3 * time.Second
 )
 
 // pluginKinds are those that a request may name, whether this host has one or
@@ -45,6 +50,13 @@ func (s *HostAdmin) ListPlugins(ctx context.Context, _ *donav1.ListPluginsReques
 	}); ok {
 		reply.OtherHosts = cluster.OtherHosts(ctx)
 	}
+	if s.Pins != nil {
+		ctx, cancel := context.WithTimeout(ctx, pinListTimeout)
+		defer cancel()
+		if pins, _, err := s.Pins.List(ctx); err == nil { // this host's plugins are listed without a store too
+			reply.ClusterPlugins = pins
+		}
+	}
 	return reply, nil
 }
 
@@ -56,10 +68,26 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Plugins.Reload(ctx, id.Kind, id.Name); err != nil {
-		return nil, s.pluginRefused(ctx, id, err)
+	var others []*donav1.PluginMember
+	var othersErr error
+	var reloading sync.WaitGroup
+	if req.AllMembers && s.Pins != nil {
+		reloading.Go(func() { others, othersErr = s.Pins.ReloadOthers(ctx, id) })
 	}
-	return s.pluginStatus(ctx, id)
+	own := &donav1.PluginMember{Member: "host/" + s.HostID, State: donav1.PluginMember_STATE_OK}
+	if err = s.Plugins.Reload(ctx, id.Kind, id.Name); err != nil {
+		err = s.pluginRefused(ctx, id, err)
+		own.State, own.Detail = donav1.PluginMember_STATE_FAILED, err.Error()
+	}
+	if reloading.Wait(); len(others) == 0 && err != nil || othersErr != nil {
+		return nil, cmp.Or(err, othersErr)
+	}
+	status, err := s.pluginStatus(ctx, id)
+	if err == nil && len(others) > 0 {
+		own.Version, status.Members = status.Version, append(others, own)
+		slices.SortFunc(status.Members, func(a, b *donav1.PluginMember) int { return cmp.Compare(a.Member, b.Member) })
+	}
+	return status, err
 }
 
 // ResetPlugin brings a plugin back that waits, is quarantined or was rejected,

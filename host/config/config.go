@@ -8,6 +8,7 @@
 package config
 
 import (
+	"crypto/ed25519"
 	"fmt"
 	"os"
 	"regexp"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/plugins/signed"
 )
 
 // Config is a checked configuration.
@@ -82,6 +84,9 @@ type Config struct {
 	PoolLists   string // directory of lists of proxies; empty = none
 	PoolSecrets string // directory of credentials; empty = none
 	PoolTokens  string // file of who may extract over HTTP; empty = only who has an identity
+
+	PluginKeysFile string
+	PluginKeys     []ed25519.PublicKey // from PluginKeysFile; none turns cluster plugins off
 
 	PluginDir     string
 	Attach        map[string]string // sockets by "<kind>/<name>", of plugins that others have started
@@ -350,6 +355,9 @@ func Settings() []Setting {
 		{Key: "plugins.dir", Flag: "plugin-dir", Default: "", path: true,
 			Help: "directory for external plugins and plugins.lock; with --dev, unpinned plugins also run",
 			set:  text(func(c *Config) *string { return &c.PluginDir })},
+		{Key: "plugins.signing_keys_file", Flag: "plugin-signing-keys-file", Default: "", path: true,
+			Help: "PEM file of the Ed25519 public keys that may sign cluster plugins; if unset, this host runs none",
+			set:  text(func(c *Config) *string { return &c.PluginKeysFile })},
 		{Key: "plugins.run_dir", Flag: "plugin-run-dir", Default: "", path: true,
 			Help: "private directory (absolute path, at most 53 bytes) for plugin sockets and script copies; defaults to one in TMPDIR, or in /dev/shm if that is read-only",
 			set:  text(func(c *Config) *string { return &c.PluginRunDir })},
@@ -413,6 +421,10 @@ func (c *Config) check(where func(key string) string) (problems []Problem) {
 		case !info.IsDir():
 			add("plugins.dir", "%q is not a directory", short(c.PluginDir))
 		}
+	}
+	var err error
+	if c.PluginKeys, err = signed.ReadPublicKeys(c.PluginKeysFile); err != nil {
+		add("plugins.signing_keys_file", "%s", err)
 	}
 	if c.AttestationKey != "" {
 		if _, err := os.Stat(c.AttestationKey); err != nil {

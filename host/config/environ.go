@@ -9,7 +9,7 @@ import (
 // otherVariables belong to the CLI, plugins and the program's own command line.
 var otherVariables = []string{
 	"DONA_HOST", "DONA_IDENTITY", "DONA_BOOTSTRAP", "DONA_TOKEN", "DONA_API_TOKEN", "DONA_CA_FILE", "DONA_MODULE_DIR",
-	"DONA_ZONE", "DONA_PLUGIN", "DONA_CONFIG", "DONA_CRASH_POINT",
+	"DONA_ZONE", "DONA_PLUGIN", "DONA_PLUGIN_KEY", "DONA_CONFIG", "DONA_CRASH_POINT",
 }
 
 // serviceLink matches the NAME=VALUE pairs that Kubernetes injects for a Service whose

@@ -151,8 +151,13 @@ func (n *Node) Others(ctx context.Context) (lines []string, err error) {
 }
 
 // Peers returns the other hosts that have sent a heartbeat recently.
-func (n *Node) Peers(tx store.ReadTx) (peers []*statev1.HostRecord, err error) {
-	entries, err := tx.Scan(memberIndex, uint64(max(tx.Now().Add(-memberGone).UnixMilli(), 0)), store.MaxScore, 0)
+func (n *Node) Peers(tx store.ReadTx) ([]*statev1.HostRecord, error) {
+	return n.PeersWithin(tx, memberGone)
+}
+
+// PeersWithin returns the other hosts that have sent a heartbeat within d.
+func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) (peers []*statev1.HostRecord, err error) {
+	entries, err := tx.Scan(memberIndex, uint64(max(tx.Now().Add(-d).UnixMilli(), 0)), store.MaxScore, 0)
 	if err != nil {
 		return nil, err
 	}

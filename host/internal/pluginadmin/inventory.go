@@ -57,7 +57,16 @@ func (m *Manager) checkSkew(ctx context.Context) {
 		return // the store has its own alarm
 	}
 	hosts[m.store.HostID] = m.installed.Load()
-	if skew := pluginSkew(hosts); len(skew) > 0 {
+	skew := pluginSkew(hosts)
+	if m.o.Managed != nil { // cluster plugins have their own alarm, which allows time for a change
+		for _, id := range m.o.Managed.List(ctx, nil) {
+			skew = slices.DeleteFunc(skew, func(line string) bool { return strings.HasPrefix(line, id.String()+" ") })
+		}
+		for _, name := range m.o.Managed.Commands() {
+			skew = slices.DeleteFunc(skew, func(line string) bool { return strings.HasPrefix(line, "command/"+name+" ") })
+		}
+	}
+	if len(skew) > 0 {
 		m.o.Alarms.Raise("plugins/skew", "plugins differ between hosts: "+strings.Join(skew[:min(len(skew), 10)], "; "))
 	} else {
 		m.o.Alarms.Clear("plugins/skew")
