@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/managed"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
@@ -37,6 +39,9 @@ type checker struct {
 	plugins  *plugins.Host
 	probes   *probes
 	session  *session.Session
+	member   *managed.Member
+	pins     *pinClient
+	tempDir  string // of cluster plugins; may be empty
 	registry *prometheus.Registry
 
 	admin   net.Listener // nil = nowhere
@@ -59,11 +64,23 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	logger := hclog.New(&hclog.LoggerOptions{Name: "plugins", Level: hclog.LevelFromString(s.LogLevel), Output: stderr})
 	o := plugins.Options{Logger: logger, HostVersion: startup.Version(), Builtins: builtinProbes(), Plugins: s.Plugins, Registerer: c.registry}
 	o.StateFile = stateFile(s)
-	o.InUse = func(ctx context.Context, id plugins.ID) ([]plugins.Instance, error) { return c.probes.inUse(ctx, id) }
-	if s.PluginDir != "" {
-		if o.Catalog, err = external.Open(external.Options{Dir: s.PluginDir, Logger: logger.Named("dir"), Named: files(o)}); err != nil {
+	o.InUse = c.inUse
+	c.member = &managed.Member{LocalDir: s.PluginDir, Reload: c.reload, Logger: logger.Named("cluster")}
+	defer func() {
+		if err != nil {
+			_ = os.RemoveAll(c.tempDir)
+		}
+	}()
+	if err := c.openClusterPlugins(); err != nil {
+		return nil, err
+	}
+	if cluster := c.member.Dir.Catalog(); s.PluginDir != "" {
+		if o.Catalog, err = external.Open(external.Options{Dir: s.PluginDir, Logger: logger.Named("dir"), Named: files(o), Managed: cluster}); err != nil {
 			return nil, err
 		}
+	} else if cluster != nil {
+		cluster.SetNamed(files(o))
+		o.Catalog = cluster
 	}
 	if c.plugins, err = plugins.New(o); err != nil {
 		return nil, err
@@ -79,6 +96,10 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 		}
 		config.Credentials = credentials.NewTLS(identity.ClientTLS(c.identity.Source))
 	}
+	if c.pins, err = dialPins(s.CheckerID, s.Addresses, config.Credentials); err != nil {
+		return nil, err
+	}
+	c.member.Host, c.member.Cluster = c.plugins, c.pins
 	c.session = session.New(config)
 	return c, nil
 }
@@ -111,6 +132,7 @@ func files(o plugins.Options) (ids []plugins.ID) {
 // run checks until ctx ends, and then drains. An error is one that no retry changes.
 func (c *checker) run(ctx context.Context) error {
 	defer c.identity.Close()
+	defer func() { _ = os.RemoveAll(c.tempDir) }()
 	c.identity.Register(c.registry)
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -137,6 +159,10 @@ func (c *checker) run(ctx context.Context) error {
 	defer end()
 	work.Go(func() { c.probes.watch(life) })
 	work.Go(func() { c.probes.watchSecrets(life, c.settings.SecretFiles, c.log) })
+	work.Go(func() {
+		defer c.pins.close()
+		_ = c.member.Run(life) // it never fails
+	})
 	c.probes.await(ctx)
 	stop := context.AfterFunc(ctx, func() {
 		c.leaving.Store(true)

@@ -3,6 +3,7 @@
 package plugincmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ func Command(a *cliapp.App) *cobra.Command {
 	return cliapp.Group("plugin", "Create, test, install and manage plugins",
 		listCommand(a), inspectCommand(a), reloadCommand(a), resetCommand(a), logsCommand(a),
 		newCommand(a), testCommand(a), installCommand(a), lockCommand(a), verifyCommand(a),
-		callCommand(a), removeCommand(a))
+		callCommand(a), removeCommand(a), clusterCommand(a))
 }
 
 // pluginArgHelp ends the help of the commands that have a PLUGIN argument.
@@ -47,7 +48,7 @@ func listCommand(a *cliapp.App) *cobra.Command {
 				if len(reply.GetPlugins()) == 0 {
 					return []string{"the host at " + c.Target + " has no plugins"}
 				}
-				return append(a.Style().Plugins(reply.GetPlugins()), a.Style().PeerPlugins(reply.GetOtherHosts())...)
+				return slices.Concat(a.Style().Plugins(reply.GetPlugins()), a.Style().PeerPlugins(reply.GetOtherHosts()), a.Style().ClusterPlugins(reply.GetClusterPlugins()))
 			})
 		}),
 	}
@@ -87,7 +88,9 @@ func reloadCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "reload PLUGIN",
 		Short: "Reload the plugin settings and restart a plugin without dropping calls",
-		Long: `Read the host's plugin settings and secrets again; invalid ones change nothing.
+		Long: `Reload a plugin on every host and, for a probe, every checker. Hosts read their plugin
+settings and secrets again; invalid ones change nothing. The command reports each
+member, and fails unless all of them confirm.
 
 Start a new plugin process and switch to it once it passes its startup checks. No
 calls are dropped. If the new process fails, the old one keeps serving. Interrupting
@@ -98,13 +101,20 @@ this command does not cancel the reload. The default --timeout is one minute.` +
 				c.SetDefaultTimeout(cmd, reloadTimeout)
 				operation := fmt.Sprintf("reload of %s/%s", p.GetKind(), p.GetName())
 				var st *donav1.PluginStatus
+				p.AllMembers = true
 				if err := a.Busy(operation, func() (err error) {
 					st, err = cliapp.Call(c, operation, c.Admin.ReloadPlugin, p)
 					return err
 				}); err != nil {
 					return err
 				}
-				return a.Print(st, func() []string { return []string{render.PluginLine(st)} })
+				lines := []string{render.PluginLine(st)}
+				if len(st.GetMembers()) > 0 {
+					lines = append(lines, a.Style().PluginMembers(st.GetMembers())...)
+				} else if strings.Contains(c.Target, ",") {
+					a.Warnf("only one host was reloaded: it has no running peers, or is older than this CLI")
+				}
+				return cmp.Or(a.Print(st, func() []string { return lines }), requireAll(a, operation+":", st.GetMembers()))
 			})
 		},
 	}

@@ -15,6 +15,8 @@ type file struct {
 	name    string
 	control startup.ControlPlane
 	dir     string
+	keys    string
+	cluster string
 	drain   time.Duration
 	plugins map[plugins.ID]plugins.PluginConfig
 	secrets SecretFiles
@@ -26,9 +28,12 @@ func readFile(name string) (*file, error) {
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"checker": func(v strict.Value) {
-			v.Fields(strict.Fields{"drain": func(v strict.Value) { v.Duration(&f.drain, time.Second, time.Hour) }})
+			v.Fields(strict.Fields{
+				"drain":            func(v strict.Value) { v.Duration(&f.drain, time.Second, time.Hour) },
+				"clusterPluginDir": startup.Path(name, &f.cluster),
+			})
 		},
-		"plugins": startup.Shared(strict.Fields{"dir": startup.Path(name, &f.dir), "probe": f.readProbes}),
+		"plugins": startup.Shared(strict.Fields{"dir": startup.Path(name, &f.dir), "signing_keys_file": startup.Path(name, &f.keys), "probe": f.readProbes}),
 	})
 	if err != nil {
 		return nil, err

@@ -34,6 +34,9 @@ type Settings struct {
 	DrainLimit  time.Duration
 	LogLevel    string
 
+	SigningKeysFile  string // empty = no cluster plugins
+	ClusterPluginDir string // empty = a temporary directory
+
 	TLS *startup.ControlPlane // nil = plaintext, to a control plane on loopback
 }
 
@@ -106,6 +109,7 @@ func (g *given) complete(auto bool) error {
 	}
 	g.SecretFiles, f.secrets.plugins = &f.secrets, f.plugins
 	g.Plugins, g.DrainLimit, g.PluginDir = f.secrets.Settings(), f.drain, cmp.Or(g.PluginDir, f.dir)
+	g.SigningKeysFile, g.ClusterPluginDir = f.keys, f.cluster
 	if !f.control.Plain {
 		g.TLS = &f.control
 	}
