@@ -41,6 +41,7 @@ type Host struct {
 	store    *hoststore.Handle
 	identity *hostidentity.Manager
 	plugins  *pluginadmin.Manager
+	cluster  clusterPlugins
 	http     *httpserver.Server
 
 	// Set once the store is usable.
@@ -92,7 +93,13 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 	if c.MemoryLimit > 0 {
 		debug.SetMemoryLimit(c.MemoryLimit)
 	}
-	h.plugins, err = pluginadmin.New(pluginadmin.Options{Config: c, Version: buildVersion, Alarms: &h.alarms, Logger: log, Registerer: h.metrics})
+	if err := h.openClusterPlugins(); err != nil {
+		return nil, configError("cluster plugins", err)
+	}
+	h.plugins, err = pluginadmin.New(pluginadmin.Options{
+		Config: c, Version: buildVersion, Alarms: &h.alarms, Logger: log, Registerer: h.metrics,
+		Managed: h.cluster.dir.Catalog(), OnReload: h.reloadSigningKeys,
+	})
 	if err != nil {
 		return nil, configError("plugins", err)
 	}

@@ -135,6 +135,7 @@ func (h *Host) wire() error {
 		loop.Critical("deployments", deployments.Run),
 		loop.New("sharing", control.EndShutOut),
 		loop.New("planner", plans.Run),
+		h.followPluginPins(),
 		loop.New("checks", checks.Run),
 		loop.New("checker", checker.Run),
 		loop.New("pool", p.pool.Run),

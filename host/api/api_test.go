@@ -35,6 +35,7 @@ import (
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/pluginpins"
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -44,6 +45,7 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Slow tests run in parallel, except those that measure the memory, goroutines or file
@@ -228,6 +230,8 @@ func newEdge(t *testing.T, options ...option) *edge {
 		Workers: &api.WorkerControlPlane{Fleet: proxies, Stopping: stopping}, PoolAdmin: &api.PoolAdmin{Pool: proxies}, Published: proxies.Environment,
 		HostAdmin: &api.HostAdmin{HostID: "h1", Version: "test", Store: st, Actions: actions, Audit: ledger, Sessions: sessions,
 			Archive: audit.NewRetention(audit.RetainOptions{Store: st, Log: ledger, Dir: t.TempDir()}),
+			Pins: &pluginpins.Service{Store: st, Audit: ledger, HostID: "h1",
+				Hosts: func(store.ReadTx, time.Duration) ([]*statev1.HostRecord, error) { return nil, nil }},
 			Plugins: fake, Alarms: func() []string { return nil }, Stopping: stopping, Identities: issuer,
 			Operate: api.StoreOperations{
 				Check:  func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, st, "example.org") },

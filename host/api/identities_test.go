@@ -224,6 +224,18 @@ func TestOtherObjects(t *testing.T) {
 			_, err := donav1.NewIdentityClient(conn).IssueSvid(ctx(t), &donav1.IssueSvidRequest{Service: name, CsrPem: newCSR(t)})
 			return err
 		}, codes.OK},
+		donav1.ClusterPlugins_SyncPlugins_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewClusterPluginsClient(conn).SyncPlugins(ctx(t), &donav1.SyncPluginsRequest{CheckerId: name})
+			return err
+		}, codes.OK},
+		donav1.ClusterPlugins_ReadPluginArtifact_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewClusterPluginsClient(conn).ReadPluginArtifact(ctx(t), &donav1.ReadPluginArtifactRequest{CheckerId: name, Digest: "sha256:" + strings.Repeat("0", 64)})
+			return err
+		}, codes.OK},
+		donav1.ClusterPlugins_ListProbeConfigs_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewClusterPluginsClient(conn).ListProbeConfigs(ctx(t), &donav1.ListProbeConfigsRequest{CheckerId: name, Name: "tcp"})
+			return err
+		}, codes.OK},
 		controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := controlplanev1.NewCheckerControlPlaneClient(conn).RegisterChecker(ctx(t), checkerNamed(name))
 			return err

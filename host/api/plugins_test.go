@@ -280,6 +280,11 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			controlplanev1.PoolAdmin_ImportProxies_FullMethodName, // many transactions, one after the other
 			donav1.Declarative_Apply_FullMethodName,               // transactions and preflight queries for each of many services
 			donav1.Declarative_Diff_FullMethodName,
+			donav1.ClusterPlugins_ChangePluginPin_FullMethodName,      // waits for every member, twice
+			donav1.ClusterPlugins_SyncPlugins_FullMethodName,          // waits for a change
+			donav1.ClusterPlugins_UploadPluginArtifact_FullMethodName, // hashes a whole artifact
+			donav1.ClusterPlugins_ReadPluginArtifact_FullMethodName,
+			donav1.ClusterPlugins_ListProbeConfigs_FullMethodName, // reads every service
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)
 		}

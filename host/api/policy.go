@@ -222,6 +222,12 @@ var Policy = map[string]Rule{
 	donav1.HostAdmin_RevokeToken_FullMethodName:    admin(),
 	donav1.HostAdmin_RolloverCA_FullMethodName:     admin(),
 
+	donav1.ClusterPlugins_UploadPluginArtifact_FullMethodName: {Roles: admins, MaxBytes: listMessage, Rate: 200, Burst: 1000, Cap: time.Minute},
+	donav1.ClusterPlugins_ChangePluginPin_FullMethodName:      {Roles: admins, MaxBytes: smallMessage, Rate: 1, Burst: 60, Cap: 5 * time.Minute, Class: Control},
+	donav1.ClusterPlugins_SyncPlugins_FullMethodName:          {Roles: checkers, Object: "checker_id", MaxBytes: reportMessage, Rate: 100, Burst: 2000, Cap: time.Minute},
+	donav1.ClusterPlugins_ReadPluginArtifact_FullMethodName:   {Roles: []Role{Host, Checker}, Object: "checker_id", MaxBytes: smallMessage, Rate: 1000, Burst: 4000, Cap: time.Minute},
+	donav1.ClusterPlugins_ListProbeConfigs_FullMethodName:     {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 10, Burst: 600, Cap: time.Minute},
+
 	donav1.HostAdmin_ListTokens_FullMethodName:        admin(),
 	donav1.HostAdmin_ListIdentities_FullMethodName:    admin(),
 	donav1.HostAdmin_RevokeIdentity_FullMethodName:    admin(),

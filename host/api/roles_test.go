@@ -56,6 +56,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
+		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress GetDrainStatus WatchVariant "
 		reads    = "Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability "
@@ -69,7 +70,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/svc/dashboard": viewer + "IssueSvid", s.newToken("viewer").Token: viewer,
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
-		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile",
+		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
 		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints",
 		extractionToken:  nobody, "": nobody,
 	} {
@@ -82,7 +83,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 					want = codes.Unimplemented
 				case may == nobody:
 					want = codes.Unauthenticated
-				case in(anyone+may) || may == admin && !in(workload+worker+checker):
+				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins):
 					want = codes.OK
 				}
 				if method == donav1.Access_CreateApiToken_FullMethodName && access.IsToken(credential) {

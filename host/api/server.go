@@ -120,6 +120,7 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
+	donav1.RegisterClusterPluginsServer(both, newClusterPluginServer(o.HostAdmin))
 	donav1.RegisterAccessServer(both, &accessServer{tokens: tokens})
 	donav1.RegisterIdentityServer(server, &renewals{host: o.HostAdmin})
 	grpc_health_v1.RegisterHealthServer(server, o.Health)

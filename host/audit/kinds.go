@@ -13,7 +13,7 @@ var (
 	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
-	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256"
+	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256 key_id"
 )
 
 // kinds is every kind of entry and the keys its detail may have. A kind or key
@@ -51,6 +51,9 @@ var kinds = func() map[string][]string {
 		"plugin.reload":      pluginKeys,
 		"plugin.reject":      pluginKeys,
 		"plugin.reset":       pluginKeys,
+		"plugin.trial":       pluginKeys,
+		"plugin.pin":         pluginKeys,
+		"plugin.unpin":       pluginKeys,
 		"clock.step":         "delta_ms",
 		"log.recovered":      "dropped",
 		"store.adopt":        "reason found generation",

@@ -10,9 +10,11 @@ import (
 	"fmt"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/pluginpins"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -72,6 +74,15 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 	}
 	if err := r.pool(ctx, st); err != nil {
 		return r, fmt.Errorf("egress plane: %w", err)
+	}
+	var pins []*donav1.PluginPin
+	var problems []string
+	if err := st.View(ctx, func(tx store.ReadTx) (err error) { pins, problems, err = pluginpins.Load(tx); return err }); err != nil {
+		return r, fmt.Errorf("cluster plugins: %w", err)
+	}
+	r.Records += len(pins)
+	for _, p := range problems {
+		r.problem("%s", p)
 	}
 	chains, err := audit.Chains(ctx, st, plane.Services)
 	if err != nil {

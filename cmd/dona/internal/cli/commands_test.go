@@ -83,6 +83,7 @@ var requiredFlags = map[string]string{
 var withoutHost = map[string]int{
 	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
 	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK,
+	"plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
 	"proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "xds bootstrap": cliapp.ExitUsage,

@@ -99,6 +99,9 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	if receiver == "EndpointSync" {
 		receiver = "syncServer"
 	}
+	if receiver == "ClusterPlugins" {
+		receiver = "clusterPluginServer"
+	}
 	if receiver == "Identity" {
 		receiver = "renewals"
 	}

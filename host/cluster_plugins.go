@@ -1,0 +1,38 @@
+package host
+
+import (
+	"path/filepath"
+
+	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/loop"
+	"github.com/dodona-project/dodona/host/internal/pluginpins"
+	"github.com/dodona-project/dodona/plugins/managed"
+)
+
+// clusterPlugins is the host's part in the distribution of signed plugins.
+type clusterPlugins struct {
+	dir  *managed.Dir        // nil if the host trusts no key
+	pins *pluginpins.Service // nil until the store is usable
+}
+
+// openClusterPlugins opens the directory of cluster plugins, if the host trusts any key.
+func (h *Host) openClusterPlugins() (err error) {
+	h.cluster.dir, err = managed.Open(filepath.Join(h.config.DataDir, "cluster-plugins"), h.config.PluginKeys, h.log.Named("cluster-plugins"))
+	return err
+}
+
+func (h *Host) reloadSigningKeys(c *config.Config) { h.cluster.dir.SetKeys(c.PluginKeys) }
+
+// followPluginPins creates the pin service and returns the loop of this host's member.
+func (h *Host) followPluginPins() loop.Loop {
+	h.cluster.pins = &pluginpins.Service{
+		Store: h.store.Store, Audit: h.store.Audit, HostID: h.store.HostID, Dir: h.cluster.dir,
+		Hosts: h.store.Cluster.PeersWithin, PeerCredentials: h.identity.PeerCredentials(),
+	}
+	h.alarms.Poll("cluster-plugins", h.cluster.pins.Alarms)
+	member := &managed.Member{
+		Dir: h.cluster.dir, LocalDir: h.config.PluginDir, Host: h.plugins.Host, Reload: h.plugins.Reload,
+		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),
+	}
+	return loop.New("cluster plugins", member.Run)
+}
