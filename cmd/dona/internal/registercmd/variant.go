@@ -48,14 +48,13 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 // progress returns a function that logs a variant's progress. When the variant is no longer
 // required, it calls stop with the result of dona run.
 func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.VariantStatus) bool {
-	var last string
+	var printed render.Printed
 	var warned bool
 	return func(v *donav1.VariantStatus) bool {
 		if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
 			return false
 		}
-		if line, mark := render.VariantLine(v); mark != last {
-			last = mark
+		if line, mark := render.VariantLine(v); printed.Add(mark) {
 			log.Info(line)
 		}
 		if v.GetStop() {

@@ -72,7 +72,8 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 		case a.GetVerdict() == donav1.Verdict_VERDICT_PASS || Ended(st.GetState()):
 		case a.GetRunningSinceUnix() > 0:
 			out = append(out, checkName(a)+" running since "+time.Unix(a.GetRunningSinceUnix(), 0).Format(time.TimeOnly))
-		case st.GetState() == donav1.RolloutStatus_STATE_HOLDING && !a.GetAdvisory(), a.GetName() == capacityCheck:
+		case st.GetState() == donav1.RolloutStatus_STATE_HOLDING && !a.GetAdvisory(),
+			st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && a.GetName() == capacityCheck:
 			waiting = append(waiting, checkName(a)+detail)
 		}
 	}
@@ -106,24 +107,6 @@ func extraReason(st *donav1.RolloutStatus) string {
 	return Clean(strings.TrimLeft(stepClause.ReplaceAllString(reason, ""), "; "))
 }
 
-// measurement matches the counts and durations in a line, which change all the time. An HTTP or
-// exit status is part of the match, so that it can be kept.
-var measurement = regexp.MustCompile(`(status )?\d[\d.]*[a-zµ\d.]*`)
-
-func withoutMeasurements(line string) string {
-	return measurement.ReplaceAllStringFunc(line, func(m string) string {
-		if strings.HasPrefix(m, "status") {
-			return m
-		}
-		return ""
-	})
-}
-
-// Mark is equal for two states of a rollout if the second does not deserve a new Line.
-func Mark(r Rollout) string {
-	return fmt.Sprintf("%s|%d|%s", r.Status.GetId(), r.Status.GetStepIndex(), withoutMeasurements(Line(r)))
-}
-
 // CurrentRollout returns the rollout that explains a variant's state, or nil.
 func CurrentRollout(v *donav1.VariantStatus) *donav1.RolloutStatus {
 	switch state, end := v.GetState(), v.GetRollout().GetState(); {
@@ -142,7 +125,7 @@ func VariantLine(v *donav1.VariantStatus) (line, mark string) {
 	}
 	line = fmt.Sprintf("%s %s %s: %s", v.GetService(), v.GetVariant(), strings.TrimPrefix(v.GetState().String(), "STATE_"), v.GetReason())
 	line = Clean(strings.TrimSuffix(line, ": "))
-	return line, withoutMeasurements(line)
+	return line, variantMark(v, line)
 }
 
 // Rejected reports whether a variant was rolled back or aborted.

@@ -20,7 +20,7 @@ import (
 type watcher struct {
 	*cliapp.App
 	exitOnApproval bool
-	mark           string // of the last line printed
+	printed        render.Printed
 }
 
 func watchCommand(a *cliapp.App) *cobra.Command {
@@ -134,7 +134,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 }
 
 // show prints one status: message with --json, view on a terminal, and otherwise line unless
-// its mark is that of the previous line.
+// it repeats an earlier one.
 func (w *watcher) show(message proto.Message, view render.Rollout, line, mark string) error {
 	switch {
 	case w.JSON:
@@ -143,10 +143,9 @@ func (w *watcher) show(message proto.Message, view render.Rollout, line, mark st
 		return w.Draw(w.Style().Block(view))
 	case w.Screen.Live():
 		return w.Draw([]string{line})
-	case mark == w.mark:
+	case !w.printed.Add(mark):
 		return nil
 	}
-	w.mark = mark
 	return w.PrintLines(time.Now().Format(time.TimeOnly) + " " + line)
 }
 

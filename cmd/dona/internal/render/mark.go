@@ -1,0 +1,63 @@
+package render
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// A mark identifies a line for Printed. It consists of a stage, a newline and the line's gist.
+
+// startupStage lasts until the first step.
+const startupStage = "startup\n"
+
+// volatile matches what changes all the time: counts and durations, but not a status code.
+var volatile = regexp.MustCompile(`(status \d+)| and \d+ more checks?|\d[a-zµ\d.]*`)
+
+// gist returns a line without its volatile parts. The gist of a slow start is only its cause.
+func gist(line string) string {
+	if _, cause, ok := strings.Cut(line, "not healthy yet: "); ok {
+		line = strings.TrimSuffix(cause, ")")
+	}
+	return volatile.ReplaceAllString(line, "$1")
+}
+
+// Mark is equal for two states of a rollout if the second does not deserve a new Line.
+func Mark(r Rollout) string {
+	st := r.Status
+	if st.GetState() == donav1.RolloutStatus_STATE_PENDING {
+		return startupStage + gist(Line(r))
+	}
+	resting := st.GetState() == donav1.RolloutStatus_STATE_PAUSED || Ended(st.GetState())
+	return fmt.Sprintf("%s %d %t\n%s", st.GetId(), st.GetStepIndex(), resting, gist(Line(r)))
+}
+
+func variantMark(v *donav1.VariantStatus, line string) string {
+	switch {
+	case v.GetState() == donav1.VariantStatus_STATE_UNKNOWN, strings.HasSuffix(line, "its rollout has not started yet"):
+		return startupStage
+	case v.GetState() == donav1.VariantStatus_STATE_HELD:
+		return startupStage + gist(line)
+	}
+	return v.GetState().String() + "\n" + gist(line)
+}
+
+// Printed remembers the lines of the current stage, so that a rollout that alternates between
+// two states prints each once. The zero value is empty.
+type Printed struct {
+	stage string
+	gists map[string]bool
+}
+
+// Add records a mark, and reports whether its line should be printed.
+func (p *Printed) Add(mark string) bool {
+	stage, gist, _ := strings.Cut(mark, "\n")
+	if stage != p.stage {
+		p.stage, p.gists = stage, map[string]bool{}
+	}
+	isNew := !p.gists[gist]
+	p.gists[gist] = true
+	return isNew
+}
