@@ -53,6 +53,11 @@ func TestAnalysisCommands(t *testing.T) {
 		}
 	}
 
+	installScript(t, dir, `echo "${DONA_CHECK_CANARY_ADDRESSES-withheld}"`, external.Command{Name: "c", Networks: loopback4})
+	if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: withheld") {
+		t.Errorf("a repeated check with endpoints outside its networks gives %s", got)
+	}
+
 	// A cancelled script can clean up, and the exit code of its trap is not a pass.
 	marks := t.TempDir()
 	awaitMark := func(name string) {

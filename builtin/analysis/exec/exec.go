@@ -6,10 +6,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/command"
@@ -52,7 +54,7 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 		_, err = cmd.Environment()
 	}
 	if err == nil {
-		err = checkNetworks(cmd, slices.Concat(req.GetCanaryAddresses(), req.GetStableAddresses()))
+		err = limitAddresses(cmd, req, values)
 	}
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
@@ -80,8 +82,19 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 // maxLogged is how many bytes from the end of stderr are logged.
 const maxLogged = 4 << 10
 
-// checkNetworks keeps a command that was installed with --network from calling, and sending
-// its secrets to, endpoints elsewhere.
+// limitAddresses keeps a command that was installed with --network from calling, and sending
+// its secrets to, endpoints elsewhere. A test, or a command with addresses in its arguments,
+// gets an error. Any other command runs without the addresses in values.
+func limitAddresses(cmd command.Command, req *pluginv1.EvaluateRequest, values map[string]string) error {
+	isAddress := func(text string) bool { return strings.Contains(text, "_address") }
+	err := checkNetworks(cmd, slices.Concat(req.GetCanaryAddresses(), req.GetStableAddresses()))
+	if err == nil || req.GetQuery().GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED || slices.ContainsFunc(cmd.Args, isAddress) {
+		return err
+	}
+	maps.DeleteFunc(values, func(name, _ string) bool { return isAddress(name) })
+	return nil
+}
+
 func checkNetworks(cmd command.Command, addresses []string) error {
 	for _, address := range addresses {
 		parsed, _ := netip.ParseAddrPort(address) // no network contains a host name

@@ -5345,7 +5345,7 @@ type StatusReply struct {
 	PlanNote      string                 `protobuf:"bytes,12,opt,name=plan_note,json=planNote,proto3" json:"plan_note,omitempty"` // why this plan is in use: accepted, last good, fallback
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Quarantined variants that have long had no endpoint. They are still in config.
+	// Quarantined variants that have long had no endpoint. They may be absent from config.
 	DormantVariants []string `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
