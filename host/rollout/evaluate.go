@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/placeholder"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 const (
@@ -170,7 +170,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 // expandQuery replaces the placeholders in the query text. Only a rollout that an older
 // host started can have unknown ones, and its plugin still gets those as they are.
 func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
-	req.Query.Query, _ = placeholder.Expand(req.Query.Query, placeholder.Values(req, c.o.WallClock()), nil)
+	req.Query.Query, _ = backend.Expand(req.Query.Query, backend.Placeholders(req, c.o.WallClock()), nil)
 }
 
 // call asks the provider, for no longer than the query's own timeout and slack.

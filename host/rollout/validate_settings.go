@@ -12,8 +12,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 const (
@@ -158,12 +158,12 @@ func checkWhen(at string, q *donav1.AnalysisQuery) error {
 }
 
 func checkPlaceholders(at string, q *donav1.AnalysisQuery) error {
-	values := placeholder.Values(nil, time.Time{})
-	if _, err := placeholder.Expand(q.GetQuery(), values, nil); err != nil {
+	values := backend.Placeholders(nil, time.Time{})
+	if _, err := backend.Expand(q.GetQuery(), values, nil); err != nil {
 		return refusal.Field(at+".query", "has an %v", err)
 	}
 	for _, key := range []string{"numerator", "denominator"} {
-		if _, err := placeholder.Expand(q.GetConfig().GetFields()[key].GetStringValue(), values, nil); err != nil && providerOf(q) == defaultProvider {
+		if _, err := backend.Expand(q.GetConfig().GetFields()[key].GetStringValue(), values, nil); err != nil && providerOf(q) == defaultProvider {
 			return refusal.Field(at+".config."+key, "has an %v", err)
 		}
 	}

@@ -17,10 +17,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // A command is stored as DIR/_commands/NAME/command.json, next to a copy of its program
@@ -34,7 +34,7 @@ const (
 // Placeholder matches a variable in a command's argument, such as {{host}}.
 var Placeholder = regexp.MustCompile(`\{\{\w+\}\}`)
 
-var placeholders = append([]string{"host", "hostname", "port", "address"}, slices.Sorted(maps.Keys(placeholder.Values(nil, time.Time{})))...)
+var placeholders = append([]string{"host", "hostname", "port", "address"}, slices.Sorted(maps.Keys(backend.Placeholders(nil, time.Time{})))...)
 
 // A Command is a pinned program with fixed arguments, for the exec built-ins.
 type Command struct {

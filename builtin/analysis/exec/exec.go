@@ -16,10 +16,10 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/internal/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // Name is the plugin's name.
@@ -45,7 +45,7 @@ func (Analysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 
 func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
 	q := req.GetQuery()
-	values := placeholder.Values(req, time.Now())
+	values := backend.Placeholders(req, time.Now())
 	cmd, err := command.Find(cmp.Or(c.Command, q.GetName()))
 	if err == nil {
 		_, err = cmd.Expand(values)

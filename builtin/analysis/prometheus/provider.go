@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/internal/placeholder"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // Config is what a query's config may hold; all of it is optional. Numerator
@@ -50,9 +50,9 @@ func Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Eva
 	defer cancel()
 	if config.Numerator != "" {
 		// The host rejects unknown placeholders when a rollout starts, and expands only the query.
-		values := placeholder.Values(req, time.Now())
-		config.Numerator, _ = placeholder.Expand(config.Numerator, values, nil)
-		config.Denominator, _ = placeholder.Expand(config.Denominator, values, nil)
+		values := backend.Placeholders(req, time.Now())
+		config.Numerator, _ = backend.Expand(config.Numerator, values, nil)
+		config.Denominator, _ = backend.Expand(config.Denominator, values, nil)
 		return ratio(ctx, q, config, req.GetPreflight()), nil
 	}
 	points, raw, err := config.query(ctx, q, q.GetQuery())

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/runner"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // Exit codes of the Nagios plugin API.
@@ -79,7 +79,7 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 		}
 	}
 	for _, arg := range c.Args {
-		expanded, unknown := placeholder.Expand(arg, values, nil)
+		expanded, unknown := backend.Expand(arg, values, nil)
 		// Older versions installed other text in braces as a literal argument.
 		if match := external.Placeholder.FindString(expanded); unknown != nil && match != "" {
 			return nil, fmt.Errorf("command %s uses %s, which this kind of check does not provide", c.Name, match)

@@ -27,12 +27,12 @@ import (
 	"github.com/dodona-project/dodona/host/internal/pluginuse"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // Options configure a Manager.
@@ -62,13 +62,13 @@ type Manager struct {
 	load      func() (*config.Config, error) // nil: only secret files are read again
 
 	// Guarded by reloading.
-	secrets     *secretwatch.Watcher
+	secrets     *secretfile.Watcher
 	rotationErr error // why the current values of the secret files are not in effect
 }
 
 // New validates the plugin settings and creates the supervisor. It starts no plugin.
 func New(o Options) (*Manager, error) {
-	m, c := &Manager{o: o, secrets: new(secretwatch.Watcher)}, o.Config
+	m, c := &Manager{o: o, secrets: new(secretfile.Watcher)}, o.Config
 	settings, err := m.settings(c, m.secrets)
 	if err != nil {
 		return nil, err

@@ -10,9 +10,9 @@ import (
 	"sync"
 
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // SetConfigLoader sets the function that reads the configuration on each reload.
@@ -79,7 +79,7 @@ func (m *Manager) reconfigure() (changed []plugins.ID, err error) {
 	if c.PluginDir != m.o.Config.PluginDir {
 		return nil, errors.New("plugins.dir cannot change without a restart")
 	}
-	secrets := new(secretwatch.Watcher)
+	secrets := new(secretfile.Watcher)
 	settings, err := m.settings(c, secrets)
 	if err != nil {
 		return nil, err

@@ -11,7 +11,6 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -27,7 +26,7 @@ var (
 )
 
 // settings converts the plugins section and resolves its secrets.
-func (m *Manager) settings(c *config.Config, files *secretwatch.Watcher) (map[plugins.ID]plugins.PluginConfig, error) {
+func (m *Manager) settings(c *config.Config, files *secretfile.Watcher) (map[plugins.ID]plugins.PluginConfig, error) {
 	all := map[plugins.ID]plugins.PluginConfig{}
 	r := secretResolver{files: files}
 	for _, id := range slices.Sorted(maps.Keys(c.Plugins)) {
@@ -79,7 +78,7 @@ func builtinID(b *plugin.Plugin) plugins.ID {
 
 // A secretResolver reads secrets and collects the errors by configuration key.
 type secretResolver struct {
-	files *secretwatch.Watcher
+	files *secretfile.Watcher
 	errs  []error
 }
 

@@ -1,5 +1,6 @@
 // Package backend describes the HTTP servers that an administrator has configured for
-// the built-in analysis providers. The host passes them to the plugin process.
+// the built-in analysis providers. The host passes them to the plugin process. It also
+// defines the placeholders of the queries that are sent to them.
 package backend
 
 import (

@@ -15,10 +15,10 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/placeholder"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // pluginCall is one trial call. The plugin's kind selects the request.
@@ -70,7 +70,7 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 				c.check.Labels[key] = value
 			}
 			c.evaluate.CanaryAddresses = strings.Fields(c.check.EndpointAddress)
-			if q.Query, err = placeholder.Expand(q.Query, placeholder.Values(c.evaluate, time.Now()), nil); err != nil {
+			if q.Query, err = backend.Expand(q.Query, backend.Placeholders(c.evaluate, time.Now()), nil); err != nil {
 				return cliapp.Usagef("--query has an %v", err)
 			}
 			reply, log, err := callPlugin(cmd.Context(), c)

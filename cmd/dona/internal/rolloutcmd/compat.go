@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // withPlainSteps replaces the schedule with steps if the request uses only what
@@ -59,7 +59,7 @@ func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
 	for _, q := range r.Analysis {
 		config := q.GetConfig().GetFields()
 		text := q.GetQuery() + config["numerator"].GetStringValue() + config["denominator"].GetStringValue()
-		expanded, err := placeholder.Expand(text, placeholder.Values(nil, time.Now()), nil)
+		expanded, err := backend.Expand(text, backend.Placeholders(nil, time.Now()), nil)
 		used["placeholders"] = used["placeholders"] || expanded != text || err != nil
 		used["--when"] = used["--when"] || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED
 		used["--advisory"] = used["--advisory"] || q.GetAdvisory()

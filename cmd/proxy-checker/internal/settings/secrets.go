@@ -4,13 +4,13 @@ import (
 	"maps"
 
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/internal/secretwatch"
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // SecretFiles watches the files that the settings of probes refer to.
 type SecretFiles struct {
-	secretwatch.Watcher
+	secretfile.Watcher
 	plugins map[plugins.ID]plugins.PluginConfig // only Settings passes these maps on, as copies
 	updates []func()
 }

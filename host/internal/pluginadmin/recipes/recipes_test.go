@@ -25,10 +25,10 @@ import (
 	"github.com/dodona-project/dodona/host/internal/pluginadmin"
 	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/embedded"
-	"github.com/dodona-project/dodona/internal/placeholder"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 func TestMain(m *testing.M) {
@@ -121,7 +121,7 @@ func (r recipe) request(canary string) *pluginv1.EvaluateRequest {
 		Query: proto.CloneOf(r.query), Service: "shop", CanaryVariant: canary, StepStartedAt: timestamppb.New(time.Now().Add(-5 * time.Minute)),
 	}
 	var err error
-	req.Query.Query, err = placeholder.Expand(r.query.Query, placeholder.Values(req, time.Now()), nil)
+	req.Query.Query, err = backend.Expand(r.query.Query, backend.Placeholders(req, time.Now()), nil)
 	must(r.t, err)
 	return req
 }

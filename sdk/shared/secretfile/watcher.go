@@ -1,6 +1,4 @@
-// Package secretwatch detects changes to the secret files of plugins. The host and
-// proxy-checker poll it, and reload the plugins that use a changed file.
-package secretwatch
+package secretfile
 
 import "slices"
 

@@ -1,7 +1,4 @@
-// Package placeholder expands {{name}} in the text of a rollout's checks. The host applies
-// it to every query, and the built-in analysis plugins to their own settings, so that all
-// of them accept the same syntax and names.
-package placeholder
+package backend
 
 import (
 	"fmt"
@@ -16,15 +13,16 @@ import (
 )
 
 var (
-	// pattern also matches the names that other tools use, such as args.service-name, so
+	// placeholderPattern also matches the names that other tools use, such as args.service-name, so
 	// that they are reported instead of being sent to a backend.
-	pattern = regexp.MustCompile(`\\?\{\{\s*[A-Za-z_][\w.-]*\s*\}\}`)
+	placeholderPattern = regexp.MustCompile(`\\?\{\{\s*[A-Za-z_][\w.-]*\s*\}\}`)
 	// templateWord matches the one-word actions of the Go templates in LogQL queries.
 	templateWord = regexp.MustCompile(`^(else|end|break|continue|now|__\w+__)$`)
 )
 
-// Values returns the value of every placeholder. req may be nil.
-func Values(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
+// Placeholders returns the value of every {{name}} in the text of a check. The host expands them
+// in queries, and the built-in analysis plugins in their own settings. req may be nil.
+func Placeholders(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
 	from := req.GetStepStartedAt().AsTime()
 	elapsed := max(1, int64(math.Ceil(now.Sub(from).Seconds()))) // PromQL rejects an empty range
 	values := map[string]string{
@@ -48,7 +46,7 @@ func Values(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
 // that is nil. A backslash before a placeholder makes it literal. An unknown placeholder
 // remains in the result, and the error names it.
 func Expand(text string, values map[string]string, escape func(string) string) (expanded string, err error) {
-	expanded = pattern.ReplaceAllStringFunc(text, func(match string) string {
+	expanded = placeholderPattern.ReplaceAllStringFunc(text, func(match string) string {
 		if literal, escaped := strings.CutPrefix(match, `\`); escaped {
 			return literal
 		}
