@@ -2,6 +2,7 @@ package delivery_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,8 +128,18 @@ func TestSwitchWaitsForCapacityAndCanBeRolledBack(t *testing.T) {
 		w.start(deployment(w.release("2", "green"), strategy))
 		w.endpoints("green", "eu", 2)
 		w.tickTo(stateWaiting, "green has 2 of the 3 endpoints required to replace blue", "green=0 blue=100")
+		w.view(func(tx store.ReadTx) error {
+			st, err := w.rollouts.VariantStatus(tx, svc, "green")
+			if !strings.Contains(st.GetReason(), "a deployment is in progress") {
+				t.Errorf("the waiting variant is %v", st)
+			}
+			return err
+		})
 		w.endpoints("green", "eu", 3)
 		w.tickTo(stateSucceeded, "", "green=100 blue=0")
+		if checks := w.rollout().GetAnalysis(); len(checks) > 0 {
+			t.Errorf("the switch shows the checks %v", checks)
+		}
 
 		// The rollback changes the deployment that it undoes, and not the one that waits.
 		w.start(deployment(w.release("3", "red"), strategy))

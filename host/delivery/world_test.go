@@ -87,7 +87,8 @@ func worldOver(t *testing.T, st store.Store, clk *clock) *world {
 	w.plane = service.New(st, w.log, "h1")
 	w.rollouts = rollout.New(rollout.Options{
 		Store: st, Service: w.plane, Audit: w.log, Analyzer: w.analyzer, HostID: "h1", WallClock: clk.now, Registerer: w.told,
-		Ended: func(tx store.Tx, service string, end rollout.End) error { return w.d.RolloutEnded(tx, service, end) },
+		Ended:     func(tx store.Tx, service string, end rollout.End) error { return w.d.RolloutEnded(tx, service, end) },
+		CheckIdle: func(tx store.ReadTx, service string) error { return w.d.CheckIdle(tx, service) },
 	})
 	w.d = w.controller("h1")
 	return w

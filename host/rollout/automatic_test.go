@@ -217,7 +217,7 @@ func TestVariantLifecycle(t *testing.T) {
 		"a deployment":          first + "deploy blue; up blue v2; wait 3; v2 is HELD: deployment; deploy done; wait 3; v2 is ROLLING_OUT; blue is HELD",
 		"an unavailable plugin": first + "plugin down; crash v2; wait 60; v2 is HELD: plugin is not running; plugin up; wait 30; v2 is QUARANTINED ROLLED_BACK stop",
 		"a flag":                second + "flag v1; wait 90; v1 is STANDBY PROMOTED: flags route to it: beta; flag off; wait 2; v1 is RETIRED PROMOTED stop",
-		"too little capacity":   second + "up v1; wait 90; v1 is STANDBY PROMOTED: 2 are required; up v2; wait 55; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",
+		"too little capacity":   second + "up v1; wait 90; v1 is STANDBY PROMOTED: 1 of the 2 endpoints required; up v2; wait 55; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",
 		"a missing region":      "auto on; up v1@eu; release v2@us; wait 90; v1 is STANDBY PROMOTED: only it has endpoints in eu",
 		"failover":              second + "wait 30; down v2; wait 90; v1 is STANDBY PROMOTED: v2 has no eligible; up v2; wait 25; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",
 		"host downtime":         second + "wait 30; outage 3600; wait 25; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",

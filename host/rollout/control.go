@@ -76,6 +76,9 @@ func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason s
 	s.evidence.Op, s.evidence.OpReason = op, reason
 	d := Step(s.state, s.evidence, s.now)
 	if d.Refused != "" {
+		if op == RollBack && s.state.Phase == RolledBack {
+			d.Refused += "; to return to an earlier variant, name it as the variant in dona apply"
+		}
 		return nil, None, &refusal.Error{Kind: refusal.Precondition, Field: "action", Text: "is " + op.String() + ": " + d.Refused}
 	}
 	if !s.state.Phase.Live() {

@@ -78,7 +78,7 @@ func (c *Controller) stillRequired(tx store.ReadTx, l *lineup, v *statev1.Varian
 	}
 	switch need := (l.eligible[v.Variant]*int(v.MinCapacityPercent) + 99) / 100; {
 	case have < need:
-		return fmt.Sprintf("%d endpoints serve, and %d are required to replace it", have, need), err
+		return fmt.Sprintf("its successor has %d of the %d endpoints required to replace it", have, need), err
 	case need > 0 && len(uncovered) > 0:
 		return "only it has endpoints in " + strings.Join(uncovered, ", "), err
 	case err != nil || !due:

@@ -63,6 +63,9 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase.Live() && !r.GetSpec().GetNoTraffic() && (!s.inStep() || s.share() > 0) {
 		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
 	}
+	if st.Alarm != "" && s.inStep() && s.deferred == 0 && st.RequestsNeeded > 0 && counts.Requests == 0 {
+		st.Alarm += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
+	}
 	for i, q := range s.Plan.Queries {
 		st.Analysis = append(st.Analysis, shown(r, s, i, q, tx.Now()))
 	}
@@ -76,6 +79,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		}
 	case len(r.GetBuiltinChecks()) > 0:
 		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
+	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
 	default:
 		st.Analysis = append(st.Analysis, s.waiveWithoutTraffic(s.Plan.Gate.Judge(counts), e).proto())
 	}

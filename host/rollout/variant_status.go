@@ -156,6 +156,9 @@ func (c *Controller) VariantStatus(tx store.ReadTx, service, variant string) (*d
 		l.describeWaiting(v, st)
 	default:
 		st.State, st.Reason = donav1.VariantStatus_STATE_HELD, cmp.Or(v.GetReason(), "no rollout is planned: start one with dona apply or dona rollout start")
+		if c.o.CheckIdle != nil && st.Outcome == noOutcome && refusal.Is(c.o.CheckIdle(tx, service), refusal.Precondition) {
+			st.Reason = "a deployment is in progress; see dona deploy status " + service
+		}
 	}
 	if v.GetStage() == retiring && v.Blocker != "" {
 		st.Reason += "; not retired yet: " + v.Blocker
