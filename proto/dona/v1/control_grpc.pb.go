@@ -172,7 +172,8 @@ type ControlPlaneClient interface {
 	//     not end at 100%; a duration, percentage or gate setting is out of range; the
 	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
 	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
-	//     contains a password, a timeout over 5 s, an unknown provider or an invalid config.
+	//     contains a password, a timeout over its limit, an unknown placeholder or provider,
+	//     or an invalid config; auto is set.
 	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
 	//     is quarantined; another rollout is active and supersede is not set, or it has a
 	//     different stable variant; the canary is quarantined and retry is not set.
@@ -830,7 +831,8 @@ type ControlPlaneServer interface {
 	//     not end at 100%; a duration, percentage or gate setting is out of range; the
 	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
 	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
-	//     contains a password, a timeout over 5 s, an unknown provider or an invalid config.
+	//     contains a password, a timeout over its limit, an unknown placeholder or provider,
+	//     or an invalid config; auto is set.
 	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
 	//     is quarantined; another rollout is active and supersede is not set, or it has a
 	//     different stable variant; the canary is quarantined and retry is not set.

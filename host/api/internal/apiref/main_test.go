@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"bytes"
 	"os"
 	"path/filepath"
@@ -87,24 +88,10 @@ func contract() (files []protoreflect.FileDescriptor) {
 
 func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	receiver := string(m.Parent().Name())
-	if receiver == "Access" {
-		receiver = "accessServer"
-	}
-	if receiver == "Insights" {
-		receiver = "insightsServer"
-	}
-	if receiver == "Declarative" {
-		receiver = "declarativeServer"
-	}
-	if receiver == "EndpointSync" {
-		receiver = "syncServer"
-	}
-	if receiver == "ClusterPlugins" {
-		receiver = "clusterPluginServer"
-	}
-	if receiver == "Identity" {
-		receiver = "renewals"
-	}
+	receiver = cmp.Or(map[string]string{
+		"Access": "accessServer", "Insights": "insightsServer", "Declarative": "declarativeServer", "EndpointSync": "syncServer",
+		"ClusterPlugins": "clusterPluginServer", "Variants": "variantsServer", "Identity": "renewals",
+	}[receiver], receiver)
 	for _, s := range served {
 		if s[1] == receiver && s[2] == string(m.Name()) {
 			return true

@@ -10,7 +10,7 @@ import (
 const introduction = `
 # Control-plane API
 
-This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`HostAdmin`, `ClusterPlugins`, `Access`, `Declarative`, `EndpointSync`" + ` and ` + "`Identity`" + `,
+This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`Variants`, `HostAdmin`, `ClusterPlugins`, `Access`, `Declarative`, `EndpointSync`" + ` and ` + "`Identity`" + `,
 defined in [proto/dona/v1](../proto/dona/v1). The ` + "`dona pool`" + ` commands, gateways and checkers
 use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON](access.md#http-api).
 
@@ -100,7 +100,8 @@ var serviceLimits = []limit{
 	{"step_seconds", fmt.Sprintf("%d to %d", limits.MinStepSeconds, limits.MaxStepSeconds)},
 	{"min_requests", limits.MaxMinRequests},
 	{"queries per rollout", fmt.Sprintf("%d, each at most %d KiB, its URL %d KiB", limits.AnalysisQueries, limits.QueryLen>>10, limits.URLLen>>10)},
-	{"query timeout", fmt.Sprintf("%d ms", limits.MaxQueryTimeoutMS)},
+	{"query timeout", fmt.Sprintf("%d ms, or %d ms for a check that runs once", limits.MaxQueryTimeoutMS, limits.MaxTestTimeoutMS)},
+	{"routes per rollout", limits.RolloutRoutes},
 	{"plugin configuration", fmt.Sprintf("%d KiB", limits.PluginConfigLen>>10)},
 	{"items per stats batch", limits.StatsItems},
 	{"item timestamp", fmt.Sprintf("at most %s ahead of the host's clock, at most %s behind it", short(limits.ReportAhead), short(limits.ReportBehind))},

@@ -27,7 +27,7 @@ export function explanation(status: RolloutStatus) {
   const { state, canary_variant: canary, analysis = [], reason = "" } = status;
   const step = share(schedule(status)[num(status.step_index)]?.basis_points);
   const breach = analysis.find((check) => check.verdict === "VERDICT_BREACH" && reason.startsWith(`${check.name}:`));
-  const missing = analysis.filter((check) => check.verdict === "VERDICT_MISSING");
+  const missing = analysis.filter((check) => check.verdict === "VERDICT_MISSING" && !check.advisory);
   if (status.awaiting_approval) return `${canary} completed the ${step} step and needs approval to continue.`;
   if (state === "STATE_ROLLED_BACK" && breach)
     return `${canary} was rolled back at the ${step} step because it failed the ${checkName(breach)} check (${breach.detail}).`;
