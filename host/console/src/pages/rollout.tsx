@@ -74,7 +74,7 @@ function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0
 }
 
 function Verdict({ check: { verdict, advisory } }: { check: AnalysisResult }) {
-  if (advisory) return <Badge>{`Advisory: ${label(verdict)}`}</Badge>;
+  if (advisory) return <Badge tone="info">{`Advisory: ${label(verdict)}`}</Badge>;
   if (verdict === "VERDICT_PASS" || verdict === "VERDICT_BREACH")
     return <Badge tone={verdict === "VERDICT_PASS" ? "good" : "bad"}>{label(verdict)}</Badge>;
   return <Badge tone="warn">Missing</Badge>;
