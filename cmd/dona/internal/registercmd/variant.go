@@ -72,5 +72,8 @@ func verdict(v *donav1.VariantStatus) *cliapp.Error {
 	if render.Rejected(v) {
 		exit, what = cliapp.ExitRolledBack, "was rolled back"
 	}
+	if v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED {
+		what = "was aborted"
+	}
 	return &cliapp.Error{Exit: exit, Kind: "ROLLED_BACK", Message: fmt.Sprintf("%s: %s %s; %s", v.GetService(), v.GetVariant(), what, render.GoBack(v))}
 }

@@ -136,7 +136,7 @@ func Rejected(v *donav1.VariantStatus) bool {
 
 // GoBack explains how to release a retired or quarantined variant again.
 func GoBack(v *donav1.VariantStatus) string {
-	command := fmt.Sprintf("echo '{service: %q, variant: %q}' | dona apply --retry -f -", v.GetService(), v.GetVariant())
+	command := fmt.Sprintf("echo '{service: %s, variant: %s}' | dona apply --retry -f -", v.GetService(), v.GetVariant())
 	if v.GetState() == donav1.VariantStatus_STATE_QUARANTINED {
 		command = fmt.Sprintf("dona rollout lift %s %s", v.GetService(), v.GetVariant())
 	}
@@ -145,5 +145,5 @@ func GoBack(v *donav1.VariantStatus) string {
 
 // ManualRollouts explains how to turn on a service's automatic rollouts.
 func ManualRollouts(service string) string {
-	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]q, rollout: {auto: true}}' | dona apply -f -", service))
+	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]s, rollout: {auto: true}}' | dona apply -f -", service))
 }

@@ -247,7 +247,7 @@ func missingNow(st *donav1.RolloutStatus) []string {
 		}
 	}
 	if n := st.GetRequestsNeeded(); n > 0 && !gate {
-		out = append(out, fmt.Sprintf("%d more requests", n))
+		out = append(out, count(int(n), "more request"))
 	}
 	return out
 }

@@ -120,7 +120,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 			return true, cliapp.Failf("ENDED", "%s: %s was not released: %s", service, variant, cmp.Or(v.GetReason(), rollout.GetReason()))
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
 			if v.GetState() != donav1.VariantStatus_STATE_SERVING {
-				w.Note(fmt.Sprintf("%s: %s was promoted, but has since been replaced", service, variant))
+				w.Note(fmt.Sprintf("%s: %s was promoted, but has since been replaced; %s", service, variant, render.GoBack(v)))
 			}
 			return true, nil
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_SUPERSEDED || v.GetStop():

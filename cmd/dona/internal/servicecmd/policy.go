@@ -58,7 +58,11 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 					}
 					request.Residency.RuleId = current.GetPolicy().GetResidency().GetRuleId()
 				}
-				if _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); err != nil {
+				switch _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); {
+				case err == nil:
+				case strings.Contains(err.Error(), "all other settings are unset"): // the request is never empty
+					return cliapp.Failf("UNIMPLEMENTED", "the host ignored these settings because it is older than this CLI")
+				default:
 					return err
 				}
 				return showPolicy(a, c, request)
