@@ -1,15 +1,19 @@
 package managed
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -72,7 +76,7 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s 
 			s.command.Networks = append(s.command.Networks, netip.MustParsePrefix(network)) // validated with the manifest
 		}
 		s.command, err = stage.InstallCommand(ctx, s.program, s.command)
-		return s, err
+		return s, cmp.Or(err, checkInterpreter(s.program))
 	}
 	configs, err := m.Cluster.Configs(ctx, s.id)
 	if err != nil {
@@ -90,6 +94,22 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s 
 		m.lastTrial = t
 	}
 	return s, err
+}
+
+// checkInterpreter returns an error if a script's #! line names a program that is missing.
+func checkInterpreter(script string) error {
+	f, err := os.Open(script)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	first, _ := bufio.NewReader(io.LimitReader(f, 256)).ReadString('\n') // may lack a newline
+	if rest, ok := strings.CutPrefix(first, "#!"); ok && strings.TrimSpace(rest) != "" {
+		if _, err := exec.LookPath(strings.Fields(rest)[0]); err != nil {
+			return fmt.Errorf("the script's interpreter is not available: %w", err)
+		}
+	}
+	return nil
 }
 
 // install switches to a verified version if it passes its trial. The local pin is written

@@ -240,6 +240,10 @@ func TestBadArtifactsNeverRun(t *testing.T) {
 		f.want(f.install(u, true), want)
 	}
 	f.want(f.install(f.sign("1.0.0", content, nil), true), "increase the version")
+	command := func(m *donav1.PluginManifest) { m.Kind, m.Name, m.Program = signed.KindCommand, "c", "c.sh" }
+	f.want(f.install(f.sign("1.0.0", "#!/no/such/shell\n", command), false), "applied=false", "interpreter is not available")
+	f.want(f.install(f.sign("1.0.0", content, command), false), "applied=true")
+	f.want(summary(f.Remove(t.Context(), "admin", "c", false))+fmt.Sprint(f.Dir.Catalog().Commands()), "STATE_OK []")
 	if _, err := os.Stat(marker); err == nil {
 		t.Error("a rejected artifact was executed")
 	}
