@@ -55,7 +55,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
-		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid"
+		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid SyncPlugins ReadPluginArtifact ListProbeConfigs"
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress GetDrainStatus WatchVariant "
 		reads    = "Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "

@@ -37,11 +37,11 @@ func clusterCommand(a *cliapp.App) *cobra.Command {
 
 func keygenCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "keygen FILE",
+		Use:   "keygen KEYFILE",
 		Short: "Create a key for signing plugins",
-		Long: `Write a new Ed25519 private key to FILE and its public key to FILE.pub. Set
+		Long: `Write a new Ed25519 private key to KEYFILE and its public key to KEYFILE.pub. Set
 plugins.signing_keys_file to the public key on each host and checker. No host is required.`,
-		Args: cliapp.Args("FILE"),
+		Args: cliapp.Args("KEYFILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			public, private, keyErr := ed25519.GenerateKey(nil)
 			privateDER, privateErr := x509.MarshalPKCS8PrivateKey(private)

@@ -202,4 +202,16 @@ func TestClusterPlugins(t *testing.T) {
 		t.Errorf("the rollout is %v", r)
 	}
 	dona(0, "store check")
+
+	// A reload reaches every host and reports each. Removing a key stops what it signed.
+	config, err := os.ReadFile(b.Config)
+	systest.Must(t, err)
+	systest.Must(t, os.WriteFile(b.Config, append(config, "invalid: true\n"...), 0o600))
+	dona(1, "plugin reload my-check", `host/\S+ +ok +0.1.0`, `host/\S+ +failed.*keeping the previous plugin settings`, "1 of 2 members did not confirm")
+	systest.Must(t, os.WriteFile(b.Config, []byte(strings.Replace(string(config), keys, "", 1)), 0o600))
+	b.Signal(syscall.SIGHUP)
+	await(0, "store info", `host/\S+ does not run the pinned version \(0.1.0\) of cluster plugin my-check: signing key`)
+	if p := workload.Plugin(t, b.Conn, "analysis", "my-check"); p != nil {
+		t.Errorf("without the key, %s has %v", b.Name, p)
+	}
 }
