@@ -6,18 +6,18 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/internal/loop"
 	"github.com/dodona-project/dodona/host/internal/pluginpins"
-	"github.com/dodona-project/dodona/plugins/managed"
+	"github.com/dodona-project/dodona/plugins/external"
 )
 
 // clusterPlugins is the host's part in the distribution of signed plugins.
 type clusterPlugins struct {
-	dir  *managed.Dir        // nil if the host trusts no key
-	pins *pluginpins.Service // nil until the store is usable
+	dir  *external.ClusterDir // nil if the host trusts no key
+	pins *pluginpins.Service  // nil until the store is usable
 }
 
 // openClusterPlugins opens the directory of cluster plugins, if the host trusts any key.
 func (h *Host) openClusterPlugins() (err error) {
-	h.cluster.dir, err = managed.Open(filepath.Join(h.config.DataDir, "cluster-plugins"), h.config.PluginKeys, h.log.Named("cluster-plugins"))
+	h.cluster.dir, err = external.OpenCluster(filepath.Join(h.config.DataDir, "cluster-plugins"), h.config.PluginKeys, h.log.Named("cluster-plugins"))
 	return err
 }
 
@@ -30,7 +30,7 @@ func (h *Host) followPluginPins() loop.Loop {
 		Hosts: h.store.Cluster.PeersWithin, PeerCredentials: h.identity.PeerCredentials(),
 	}
 	h.alarms.Poll("cluster-plugins", h.cluster.pins.Alarms)
-	member := &managed.Member{
+	member := &external.Member{
 		Dir: h.cluster.dir, LocalDir: h.config.PluginDir, Host: h.plugins.Host, Reload: h.plugins.Reload,
 		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),
 	}

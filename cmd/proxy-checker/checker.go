@@ -24,7 +24,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
-	"github.com/dodona-project/dodona/plugins/managed"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
@@ -39,7 +38,7 @@ type checker struct {
 	plugins  *plugins.Host
 	probes   *probes
 	session  *session.Session
-	member   *managed.Member
+	member   *external.Member
 	pins     *pinClient
 	tempDir  string // of cluster plugins; may be empty
 	registry *prometheus.Registry
@@ -65,7 +64,7 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	o := plugins.Options{Logger: logger, HostVersion: startup.Version(), Builtins: builtinProbes(), Plugins: s.Plugins, Registerer: c.registry}
 	o.StateFile = stateFile(s)
 	o.InUse = c.inUse
-	c.member = &managed.Member{LocalDir: s.PluginDir, Reload: c.reload, Logger: logger.Named("cluster")}
+	c.member = &external.Member{LocalDir: s.PluginDir, Reload: c.reload, Logger: logger.Named("cluster")}
 	defer func() {
 		if err != nil {
 			_ = os.RemoveAll(c.tempDir)

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/managed"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -29,7 +29,7 @@ const (
 
 // openClusterPlugins opens the directory of cluster plugins, if the checker trusts any key.
 func (c *checker) openClusterPlugins() error {
-	keys, err := signed.ReadPublicKeys(c.settings.SigningKeysFile)
+	keys, err := lock.ReadPublicKeys(c.settings.SigningKeysFile)
 	if err != nil {
 		return fmt.Errorf("plugins.signing_keys_file: %w", err)
 	}
@@ -38,13 +38,13 @@ func (c *checker) openClusterPlugins() error {
 			return fmt.Errorf("%w; set checker.clusterPluginDir", err)
 		}
 	}
-	c.member.Dir, err = managed.Open(cmp.Or(c.settings.ClusterPluginDir, c.tempDir), keys, c.member.Logger)
+	c.member.Dir, err = external.OpenCluster(cmp.Or(c.settings.ClusterPluginDir, c.tempDir), keys, c.member.Logger)
 	return err
 }
 
 // reload reads the signing keys again and restarts a probe.
 func (c *checker) reload(ctx context.Context, kind plugins.Kind, name string) error {
-	keys, err := signed.ReadPublicKeys(c.settings.SigningKeysFile)
+	keys, err := lock.ReadPublicKeys(c.settings.SigningKeysFile)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (c *checker) inUse(ctx context.Context, id plugins.ID) ([]plugins.Instance,
 	return c.probes.inUse(ctx, id)
 }
 
-// pinClient implements managed.Cluster over the API. It moves to the next host after an error.
+// pinClient implements external.Cluster over the API. It moves to the next host after an error.
 type pinClient struct {
 	checkerID string
 	hosts     []*grpc.ClientConn

@@ -13,7 +13,6 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
-	"github.com/dodona-project/dodona/plugins/signed"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -99,10 +98,10 @@ func (s *clusterPluginServer) ReadPluginArtifact(ctx context.Context, req *donav
 		return nil, err
 	}
 	switch reply = new(donav1.ReadPluginArtifactReply); {
-	case !signed.ValidDigest(req.Digest):
+	case !lock.ValidDigest(req.Digest):
 		err = refusal.Field("digest", "must be sha256: followed by 64 lowercase hex digits")
-	case req.Offset < 0 || req.Offset > signed.MaxSize:
-		err = refusal.Field("offset", "must be between 0 and %d, got %d", signed.MaxSize, req.Offset)
+	case req.Offset < 0 || req.Offset > lock.MaxArtifactSize:
+		err = refusal.Field("offset", "must be between 0 and %d, got %d", lock.MaxArtifactSize, req.Offset)
 	case checker:
 		reply.Data, err = s.pins.ReadArtifact(ctx, req.Digest, req.Offset)
 	default:

@@ -19,7 +19,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/redistarget"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 )
 
 // Config is a checked configuration.
@@ -423,7 +423,7 @@ func (c *Config) check(where func(key string) string) (problems []Problem) {
 		}
 	}
 	var err error
-	if c.PluginKeys, err = signed.ReadPublicKeys(c.PluginKeysFile); err != nil {
+	if c.PluginKeys, err = lock.ReadPublicKeys(c.PluginKeysFile); err != nil {
 		add("plugins.signing_keys_file", "%s", err)
 	}
 	if c.AttestationKey != "" {

@@ -116,10 +116,10 @@ func (s State) routesCheck(e Evidence) (c Check, applies bool) {
 	}
 	var undecided []string
 	for _, r := range routes {
-		switch own := s.routeCheck(c, r, e); {
-		case own.Verdict == Breach:
+		switch own := s.routeCheck(c, r, e); own.Verdict {
+		case Breach:
 			return own, true
-		case own.Verdict == Missing:
+		case Missing:
 			undecided, c.needsBaseline = append(undecided, own.Detail), c.needsBaseline || own.needsBaseline
 		}
 	}

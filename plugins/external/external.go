@@ -12,6 +12,8 @@
 // regular executable whose path stays inside DIR. The file, its parent directories up to DIR
 // and the lock must belong to this user or root, and be writable only by their owner. A binary
 // is copied alone. A script is copied with its directory, which the digest then covers.
+//
+// A [Member] keeps a second directory, the [ClusterDir], in step with the cluster's signed pins.
 package external
 
 import (

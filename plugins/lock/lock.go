@@ -6,6 +6,9 @@
 //
 // [Parse] validates the whole file and reports all errors with their positions. [Write] is
 // atomic.
+//
+// It also defines the pins of cluster plugins: manifests that the CLI signs with an Ed25519
+// key, and that hosts and checkers verify.
 package lock
 
 import (

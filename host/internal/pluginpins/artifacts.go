@@ -11,7 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/plugins/managed"
+	"github.com/dodona-project/dodona/plugins/external"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -28,7 +28,7 @@ func (s *Service) Upload(req *donav1.UploadPluginArtifactRequest) (complete bool
 	if i < 0 {
 		return false, refusal.Field("digest", "is not in the signed manifest")
 	}
-	if complete, err = s.Dir.Upload(m.Artifacts[i], req.Offset, req.Data); errors.Is(err, managed.ErrArtifact) {
+	if complete, err = s.Dir.Upload(m.Artifacts[i], req.Offset, req.Data); errors.Is(err, external.ErrArtifact) {
 		return false, refusal.New(refusal.Invalid, "%v", err)
 	} else if err != nil {
 		return false, refusal.New(refusal.Precondition, "host %s cannot store the artifact: %v", s.HostID, err)
@@ -36,7 +36,7 @@ func (s *Service) Upload(req *donav1.UploadPluginArtifactRequest) (complete bool
 	return complete, nil
 }
 
-// ReadArtifact implements managed.Cluster. It reads from this host, or else from another.
+// ReadArtifact implements external.Cluster. It reads from this host, or else from another.
 func (s *Service) ReadArtifact(ctx context.Context, digest string, offset int64) ([]byte, error) {
 	data, err := s.Dir.Read(digest, offset)
 	if len(data) > 0 {

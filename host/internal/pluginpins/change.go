@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/plugin/line"
@@ -60,12 +60,12 @@ func savePin(tx store.Tx, pin *donav1.PluginPin) error {
 // record audits an event of a plugin version. p may be nil.
 func (s *Service) record(tx store.Tx, event, actor, name string, p *donav1.SignedPlugin, reason string) error {
 	detail := map[string]string{"name": name, "reason": line.Of(reason, 1024)}
-	if m, err := signed.Parse(p); err == nil {
+	if m, err := lock.ParseManifest(p); err == nil {
 		var digests []string
 		for _, a := range m.Artifacts {
 			digests = append(digests, a.Platform+"="+a.Digest)
 		}
-		detail["plugin_kind"], detail["version"], detail["digest"], detail["key_id"] = m.Kind, m.Version, strings.Join(digests, ","), signed.KeyID(p.PublicKey)
+		detail["plugin_kind"], detail["version"], detail["digest"], detail["key_id"] = m.Kind, m.Version, strings.Join(digests, ","), lock.KeyID(p.PublicKey)
 	}
 	return s.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: event, Actor: actor, Detail: detail})
 }
@@ -73,7 +73,7 @@ func (s *Service) record(tx store.Tx, event, actor, name string, p *donav1.Signe
 // verify requires that this host trusts a plugin.
 func (s *Service) verify(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
 	m, err := s.Dir.Verify(p)
-	if errors.Is(err, signed.ErrUntrusted) {
+	if errors.Is(err, lock.ErrUntrusted) {
 		return nil, refusal.New(refusal.Precondition, "host %s: %v", s.HostID, err)
 	} else if err != nil {
 		return nil, refusal.New(refusal.Invalid, "%v", err)
@@ -94,12 +94,12 @@ func (s *Service) Install(ctx context.Context, actor string, p *donav1.SignedPlu
 	}
 	return s.change(ctx, actor, "install", m.Name, force, func(pin *donav1.PluginPin) (*donav1.SignedPlugin, error) {
 		for _, known := range []*donav1.SignedPlugin{pin.GetCurrent(), pin.GetPrevious()} {
-			old, _ := signed.Parse(known) // nil if absent
+			old, _ := lock.ParseManifest(known) // nil if absent
 			if old != nil && old.Kind != m.Kind {
 				return nil, refusal.New(refusal.AlreadyExists, "%s is pinned with the kind %s; remove it first, or choose another name", m.Name, old.Kind)
 			}
 			for _, a := range old.GetArtifacts() {
-				if now := signed.ArtifactFor(m, a.Platform); old.Version == m.Version && now != nil && now.Digest != a.Digest {
+				if now := lock.ArtifactFor(m, a.Platform); old.Version == m.Version && now != nil && now.Digest != a.Digest {
 					return nil, refusal.New(refusal.AlreadyExists, "version %s of %s already exists with different contents; increase the version", m.Version, m.Name)
 				}
 			}
@@ -143,12 +143,12 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 		if task.Trial, err = choose(old); err != nil {
 			return err
 		}
-		m, err := signed.Parse(task.Trial)
+		m, err := lock.ParseManifest(task.Trial)
 		if err != nil {
 			return refusal.New(refusal.Precondition, "%v", err)
 		}
 		task.Kind, pin = m.Kind, &donav1.PluginPin{Kind: m.Kind, Name: name, Current: task.Trial, Previous: old.GetCurrent()}
-		if current, _ := signed.Parse(pin.Previous); current.GetVersion() == m.Version {
+		if current, _ := lock.ParseManifest(pin.Previous); current.GetVersion() == m.Version {
 			pin.Previous = old.Previous
 		}
 		_, err = editTasks(tx, trialsOf(name), task)

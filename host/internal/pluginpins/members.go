@@ -13,7 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
@@ -42,7 +42,7 @@ const (
 
 // runs reports whether a member gets plugins of a kind. A removal may have no kind.
 func runs(member, kind string) bool {
-	return strings.HasPrefix(member, hostPrefix) || kind == string(plugins.KindProbe) || kind == signed.KindCommand || kind == ""
+	return strings.HasPrefix(member, hostPrefix) || kind == string(plugins.KindProbe) || kind == lock.KindCommand || kind == ""
 }
 
 func ago(tx store.ReadTx, d time.Duration) uint64 {
@@ -183,11 +183,11 @@ func (s *Service) await(ctx context.Context, kind string, pick selector, skip st
 }
 
 func describe(pin *donav1.PluginPin, members []*donav1.PluginMember) *donav1.ClusterPlugin {
-	current, _ := signed.Parse(pin.Current) // nil if absent
-	previous, _ := signed.Parse(pin.Previous)
+	current, _ := lock.ParseManifest(pin.Current) // nil if absent
+	previous, _ := lock.ParseManifest(pin.Previous)
 	p := &donav1.ClusterPlugin{Kind: pin.Kind, Name: pin.Name, Version: current.GetVersion(), PreviousVersion: previous.GetVersion(), Members: members}
 	if current != nil {
-		p.KeyId = signed.KeyID(pin.Current.PublicKey)
+		p.KeyId = lock.KeyID(pin.Current.PublicKey)
 	}
 	return p
 }

@@ -1,6 +1,6 @@
 // Package pluginpins keeps the cluster's plugin pins in the store, and coordinates trials and
 // reloads on its members. The API calls it for operators and checkers, and the host's own
-// managed.Member calls it directly. Artifacts are not in the store: each host keeps them on
+// external.Member calls it directly. Artifacts are not in the store: each host keeps them on
 // disk and copies missing ones from the others.
 package pluginpins
 
@@ -20,7 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/pluginuse"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/managed"
+	"github.com/dodona-project/dodona/plugins/external"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -43,7 +43,7 @@ type Service struct {
 	Store  store.Store
 	Audit  *audit.Log
 	HostID string
-	Dir    *managed.Dir // nil if this host trusts no key
+	Dir    *external.ClusterDir // nil if this host trusts no key
 	// Hosts returns the other hosts that have sent a heartbeat within the given time.
 	Hosts func(tx store.ReadTx, within time.Duration) ([]*statev1.HostRecord, error)
 	// PeerCredentials may accept any server, because artifacts are verified by digest.
@@ -145,7 +145,7 @@ func (s *Service) wanted(ctx context.Context, member string) (*donav1.SyncPlugin
 	return w, err
 }
 
-// Sync implements managed.Cluster for this host, and refreshes the alarms.
+// Sync implements external.Cluster for this host, and refreshes the alarms.
 func (s *Service) Sync(ctx context.Context, report *donav1.PluginReport, etag string) (*donav1.SyncPluginsReply, error) {
 	wanted, err := s.SyncMember(ctx, s.self(), report, etag)
 	if err == nil {
@@ -154,7 +154,7 @@ func (s *Service) Sync(ctx context.Context, report *donav1.PluginReport, etag st
 	return wanted, err
 }
 
-// Configs implements managed.Cluster.
+// Configs implements external.Cluster.
 func (s *Service) Configs(ctx context.Context, id plugins.ID) ([]plugins.Instance, error) {
 	return pluginuse.Find(ctx, s.Store, id)
 }

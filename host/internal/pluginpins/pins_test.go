@@ -26,8 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
-	"github.com/dodona-project/dodona/plugins/managed"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -73,11 +72,11 @@ type fixture struct {
 	peers atomic.Pointer[[]*statev1.HostRecord]
 }
 
-// A node is a member. As a checker's managed.Cluster, it can corrupt what it reads.
+// A node is a member. As a checker's external.Cluster, it can corrupt what it reads.
 type node struct {
 	*Service
 	name, path, local string
-	dir               *managed.Dir
+	dir               *external.ClusterDir
 	supervisor        *plugins.Host
 	corrupt           atomic.Pointer[func([]byte) ([]byte, error)]
 	stop              func()
@@ -116,14 +115,14 @@ func (f *fixture) must(err error) {
 func (f *fixture) start(name, path string, keys []ed25519.PublicKey) (n *node) {
 	n = &node{Service: f.Service, name: name, path: path, local: f.TempDir()}
 	var err error
-	n.dir, err = managed.Open(path, keys, hclog.NewNullLogger())
+	n.dir, err = external.OpenCluster(path, keys, hclog.NewNullLogger())
 	f.must(errors.Join(err, os.Chmod(path, 0o700), os.Chmod(n.local, 0o700)))
 	catalog, err := external.Open(external.Options{Dir: n.local, Managed: n.dir.Catalog()})
 	f.must(err)
 	n.supervisor, err = plugins.New(plugins.Options{Catalog: catalog, Limits: plugins.Limits{Handshake: time.Minute, Describe: time.Minute, Configure: time.Minute, FirstHealth: time.Minute}})
 	f.must(err)
 	f.must(n.supervisor.Start(f.Context()))
-	m := &managed.Member{Dir: n.dir, LocalDir: n.local, Host: n.supervisor, Reload: n.supervisor.Reload, Cluster: n, Logger: hclog.NewNullLogger()}
+	m := &external.Member{Dir: n.dir, LocalDir: n.local, Host: n.supervisor, Reload: n.supervisor.Reload, Cluster: n, Logger: hclog.NewNullLogger()}
 	if name == f.self() {
 		f.Dir, m.Cluster, m.Mirror = n.dir, f.Service, true
 	}
@@ -154,12 +153,12 @@ func (f *fixture) list() string {
 }
 
 func (f *fixture) sign(version, content string, edit func(*donav1.PluginManifest)) *donav1.UploadPluginArtifactRequest {
-	a := &donav1.PluginArtifact{Platform: signed.AnyPlatform, Size: int64(len(content)), Digest: fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content)))}
+	a := &donav1.PluginArtifact{Platform: lock.AnyPlatform, Size: int64(len(content)), Digest: fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content)))}
 	m := &donav1.PluginManifest{Kind: "probe", Name: "p", Version: version, Artifacts: []*donav1.PluginArtifact{a}}
 	if edit != nil {
 		edit(m)
 	}
-	p, err := signed.Sign(m, f.key)
+	p, err := lock.SignManifest(m, f.key)
 	f.must(err)
 	return &donav1.UploadPluginArtifactRequest{Plugin: p, Digest: a.Digest, Data: []byte(content)}
 }
@@ -240,7 +239,7 @@ func TestBadArtifactsNeverRun(t *testing.T) {
 		f.want(f.install(u, true), want)
 	}
 	f.want(f.install(f.sign("1.0.0", content, nil), true), "increase the version")
-	command := func(m *donav1.PluginManifest) { m.Kind, m.Name, m.Program = signed.KindCommand, "c", "c.sh" }
+	command := func(m *donav1.PluginManifest) { m.Kind, m.Name, m.Program = lock.KindCommand, "c", "c.sh" }
 	f.want(f.install(f.sign("1.0.0", "#!/no/such/shell\n", command), false), "applied=false", "interpreter is not available")
 	f.want(f.install(f.sign("1.0.0", content, command), false), "applied=true")
 	f.want(summary(f.Remove(t.Context(), "admin", "c", false))+fmt.Sprint(f.Dir.Catalog().Commands()), "STATE_OK []")
@@ -348,7 +347,7 @@ func TestMembersThatDoNotFollow(t *testing.T) {
 	revoked.dir.SetKeys(nil)
 	f.until("the plugin to stop", func() bool { return strings.Contains(f.running(revoked), plugins.ErrUnknown.Error()) })
 	local.stop()
-	dir, err := managed.Open(local.path, []ed25519.PublicKey{make([]byte, ed25519.PublicKeySize)}, hclog.NewNullLogger())
+	dir, err := external.OpenCluster(local.path, []ed25519.PublicKey{make([]byte, ed25519.PublicKeySize)}, hclog.NewNullLogger())
 	f.must(err)
 	if left := dir.Catalog().List(t.Context(), nil); len(left) > 0 {
 		t.Errorf("still installed: %v", left)

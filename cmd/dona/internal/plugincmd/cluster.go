@@ -15,7 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -58,8 +58,8 @@ plugins.signing_keys_file to the public key on each host and checker. No host is
 			if err != nil {
 				return cliapp.Configf("cannot create the key: %v", err)
 			}
-			return a.PrintResult(map[string]string{"key_id": signed.KeyID(public), "private_key": args[0], "public_key": args[0] + ".pub"},
-				render.Clean("created key "+signed.KeyID(public)+" in "+args[0]),
+			return a.PrintResult(map[string]string{"key_id": lock.KeyID(public), "private_key": args[0], "public_key": args[0] + ".pub"},
+				render.Clean("created key "+lock.KeyID(public)+" in "+args[0]),
 				render.Clean("To trust it, copy "+args[0]+".pub to each host and checker and set plugins.signing_keys_file."))
 		},
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -54,16 +55,16 @@ platform. Unless you use --as, a copy is run with --describe to read its name an
 				return cliapp.Usagef("%s requires SOURCE; see %[1]s --help", cmd.CommandPath())
 			case keyFile == "":
 				return cliapp.Usagef("cluster plugins must be signed; set --key or DONA_PLUGIN_KEY (see dona plugin cluster keygen)")
-			case as != "" && (parts == nil || parts[1] == signed.KindCommand || command.name != ""):
+			case as != "" && (parts == nil || parts[1] == lock.KindCommand || command.name != ""):
 				return cliapp.Usagef("--as must be KIND/NAME@VERSION, such as probe/my-probe@1.2.0, and cannot be combined with --exec")
 			case command.name != "":
-				m.Kind, m.Name = signed.KindCommand, command.name
+				m.Kind, m.Name = lock.KindCommand, command.name
 			case len(m.Env)+len(m.Networks) > 0:
 				return cliapp.Usagef("--env and --network require --exec")
 			case as != "":
 				m.Kind, m.Name, m.Version = parts[1], parts[2], parts[3]
 			}
-			key, err := signed.ReadPrivateKey(keyFile)
+			key, err := lock.ReadPrivateKey(keyFile)
 			if err != nil {
 				return cliapp.Configf("signing key: %v", err)
 			}
@@ -76,7 +77,7 @@ platform. Unless you use --as, a copy is run with --describe to read its name an
 			if err != nil {
 				return cmp.Or(cmd.Context().Err(), cliapp.Failf("PLUGIN", "%v", err))
 			}
-			p, err := signed.Sign(m, key)
+			p, err := lock.SignManifest(m, key)
 			if err != nil {
 				return cliapp.Usagef("%v", err)
 			}
@@ -112,22 +113,22 @@ func collect(ctx context.Context, work string, sources []string, m *donav1.Plugi
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		entry := cmp.Or(m.Name, strings.TrimSuffix(strings.TrimSuffix(name, ".tar.gz"), ".tgz"))
-		if m.Kind == signed.KindCommand {
+		if m.Kind == lock.KindCommand {
 			m.Program = cmp.Or(m.Program, name)
 			entry = m.Program
 		}
 		dir = filepath.Join(dir, filepath.Base(entry))
 		program := filepath.Join(dir, entry)
-		err = signed.Unpack(file, dir, entry)
-		platform, platformErr := signed.Platform(program)
+		err = external.Unpack(file, dir, entry)
+		platform, platformErr := external.PlatformOf(program)
 		if err := cmp.Or(err, platformErr); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		if artifact.Platform = cmp.Or(artifact.Platform, platform); platform != signed.AnyPlatform && platform != artifact.Platform {
+		if artifact.Platform = cmp.Or(artifact.Platform, platform); platform != lock.AnyPlatform && platform != artifact.Platform {
 			return nil, fmt.Errorf("%s is built for the platform %s, not %s", name, platform, artifact.Platform)
 		}
 		if contents, _ := os.ReadDir(dir); len(contents) > 1 {
-			if program = dir; m.Kind == signed.KindCommand {
+			if program = dir; m.Kind == lock.KindCommand {
 				return nil, fmt.Errorf("%s: --exec requires a single file", name)
 			}
 		}
@@ -144,7 +145,7 @@ func collect(ctx context.Context, work string, sources []string, m *donav1.Plugi
 	if m.Name == "" {
 		return nil, fmt.Errorf("%w; if it is for other machines, use --as KIND/NAME@VERSION", describeErr)
 	}
-	if m.Kind == signed.KindCommand { // it has no version of its own
+	if m.Kind == lock.KindCommand { // it has no version of its own
 		sum := sha256.New()
 		fmt.Fprintf(sum, "%q %q %q %q", m.Program, m.Args, m.Env, m.Networks)
 		for _, artifact := range m.Artifacts {
@@ -170,7 +171,7 @@ func obtain(ctx context.Context, source, file string, artifact *donav1.PluginArt
 	case !strings.Contains(source, "://"):
 		absolute, absErr := filepath.Abs(source)
 		name, want, err = filepath.Base(absolute), "", cmp.Or(absErr, copyLocal(source, out))
-	case !strings.HasPrefix(source, "https://") || !signed.ValidDigest(want):
+	case !strings.HasPrefix(source, "https://") || !lock.ValidDigest(want):
 		err = errors.New("a URL must start with https:// and end with #sha256= and 64 hex digits")
 	default:
 		if host, _, _ := strings.Cut(location[len("https://"):], "/"); !hasQuery && !strings.Contains(host, "@") {
@@ -178,10 +179,10 @@ func obtain(ctx context.Context, source, file string, artifact *donav1.PluginArt
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		err = signed.Download(ctx, address, signed.MaxSize, out)
+		err = external.Download(ctx, address, lock.MaxArtifactSize, out)
 	}
 	if err == nil {
-		artifact.Digest, artifact.Size, err = signed.Sum(file)
+		artifact.Digest, artifact.Size, err = external.SumFile(file)
 	}
 	if err == nil && want != "" && artifact.Digest != want {
 		err = fmt.Errorf("the download has the digest %s: expected %s", artifact.Digest, want)
@@ -194,9 +195,9 @@ func copyLocal(source string, to io.Writer) error {
 	case err != nil:
 		return err
 	case info.IsDir():
-		return signed.Pack(source, to)
-	case !info.Mode().IsRegular() || info.Size() > signed.MaxSize:
-		return fmt.Errorf("must be a directory or a regular file within the limit of %d bytes", signed.MaxSize)
+		return external.Pack(source, to)
+	case !info.Mode().IsRegular() || info.Size() > lock.MaxArtifactSize:
+		return fmt.Errorf("must be a directory or a regular file within the limit of %d bytes", lock.MaxArtifactSize)
 	}
 	f, err := os.Open(source)
 	if err != nil {
@@ -212,9 +213,9 @@ func upload(c *cliapp.Conn, p *donav1.SignedPlugin, artifact *donav1.PluginArtif
 	if err != nil {
 		return cliapp.Failf("PLUGIN", "%v", err)
 	}
-	for offset := 0; offset < len(data); offset += signed.ChunkSize {
+	for offset := 0; offset < len(data); offset += external.ChunkSize {
 		reply, err := cliapp.Call(c, "upload", donav1.NewClusterPluginsClient(c.GRPC).UploadPluginArtifact, &donav1.UploadPluginArtifactRequest{
-			Plugin: p, Digest: artifact.Digest, Offset: int64(offset), Data: data[offset:min(offset+signed.ChunkSize, len(data))],
+			Plugin: p, Digest: artifact.Digest, Offset: int64(offset), Data: data[offset:min(offset+external.ChunkSize, len(data))],
 		})
 		if err != nil || reply.GetComplete() {
 			return err

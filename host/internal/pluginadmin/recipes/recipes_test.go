@@ -131,7 +131,7 @@ func (r recipe) check(canary, want string) error {
 	m, err := r.provider.Evaluate(r.t.Context(), r.query.Provider, r.request(canary))
 	got := strings.TrimPrefix(fmt.Sprintln(m.Verdict, m.Value, m.Detail), "VERDICT_")
 	if err != nil || !strings.HasPrefix(got, want) || strings.Contains(got+string(m.Evidence), secret("")) {
-		return fmt.Errorf("%s: got %q (error %v), want %q; evidence: %s", canary, got, err, want, m.Evidence)
+		return fmt.Errorf("%s: got %q (error %s), want %q; evidence: %s", canary, got, fmt.Sprint(err), want, m.Evidence)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package managed
+package external
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
@@ -37,8 +37,8 @@ type Cluster interface {
 
 // A Member follows the cluster's pins. Set the fields, then call Run once.
 type Member struct {
-	Dir      *Dir   // nil if no key is trusted
-	LocalDir string // plugins.dir, whose pins take precedence; may be empty
+	Dir      *ClusterDir // nil if no key is trusted
+	LocalDir string      // plugins.dir, whose pins take precedence; may be empty
 	Host     *plugins.Host
 	Reload   func(ctx context.Context, kind plugins.Kind, name string) error // rereads the settings first
 	Cluster  Cluster
@@ -152,7 +152,7 @@ func result(err error) *donav1.PluginMember {
 	switch {
 	case err == nil:
 		return &donav1.PluginMember{State: donav1.PluginMember_STATE_OK}
-	case errors.Is(err, signed.ErrUntrusted):
+	case errors.Is(err, lock.ErrUntrusted):
 		return &donav1.PluginMember{State: donav1.PluginMember_STATE_UNTRUSTED, Detail: err.Error()}
 	}
 	return &donav1.PluginMember{State: donav1.PluginMember_STATE_FAILED, Detail: line.Of(err.Error(), maxDetail)}
@@ -191,7 +191,7 @@ func (m *Member) follow(ctx context.Context, pin *donav1.PluginPin, have install
 }
 
 func (m *Member) corrupt(id plugins.ID) bool {
-	if id.Kind == signed.KindCommand {
+	if id.Kind == lock.KindCommand {
 		return false // verified each time it runs
 	}
 	_, err := m.Dir.catalog.Look(id)

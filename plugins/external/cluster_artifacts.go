@@ -1,4 +1,4 @@
-package managed
+package external
 
 import (
 	"cmp"
@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/plugins/signed"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -22,13 +21,13 @@ const (
 	fetchTimeout = 5 * time.Minute
 )
 
-func (d *Dir) artifact(digest string) string {
+func (d *ClusterDir) artifact(digest string) string {
 	return d.path(artifactsDir, strings.TrimPrefix(digest, "sha256:"))
 }
 
 // has reports whether an artifact is present and intact. It deletes a corrupt copy.
-func (d *Dir) has(digest string) bool {
-	actual, _, err := signed.Sum(d.artifact(digest))
+func (d *ClusterDir) has(digest string) bool {
+	actual, _, err := SumFile(d.artifact(digest))
 	if err == nil && actual != digest {
 		d.log.Warn("deleting a corrupt plugin artifact", "digest", digest)
 		_ = os.Remove(d.artifact(digest)) // the next copy replaces it in any case
@@ -40,9 +39,9 @@ func (d *Dir) has(digest string) bool {
 var ErrArtifact = errors.New("does not match the signed manifest")
 
 // keep moves a file into place if it is the artifact, and otherwise deletes it.
-func (d *Dir) keep(f *os.File, a *donav1.PluginArtifact) error {
+func (d *ClusterDir) keep(f *os.File, a *donav1.PluginArtifact) error {
 	defer func() { _ = os.Remove(f.Name()) }()
-	digest, size, err := signed.Sum(f.Name())
+	digest, size, err := SumFile(f.Name())
 	switch err = cmp.Or(err, f.Sync()); {
 	case err != nil:
 		return err
@@ -56,7 +55,7 @@ func (d *Dir) keep(f *os.File, a *donav1.PluginArtifact) error {
 
 // Upload stores a chunk of an artifact from a verified manifest, and reports whether the
 // artifact is complete.
-func (d *Dir) Upload(a *donav1.PluginArtifact, offset int64, data []byte) (complete bool, err error) {
+func (d *ClusterDir) Upload(a *donav1.PluginArtifact, offset int64, data []byte) (complete bool, err error) {
 	if offset < 0 || offset > a.Size-int64(len(data)) {
 		return false, fmt.Errorf("the upload %w: it exceeds the size of %d bytes", ErrArtifact, a.Size)
 	}
@@ -82,7 +81,7 @@ func (d *Dir) Upload(a *donav1.PluginArtifact, offset int64, data []byte) (compl
 }
 
 // CheckUploaded returns an error unless an artifact is complete.
-func (d *Dir) CheckUploaded(a *donav1.PluginArtifact) error {
+func (d *ClusterDir) CheckUploaded(a *donav1.PluginArtifact) error {
 	if d.has(a.Digest) {
 		return nil
 	}
@@ -93,7 +92,7 @@ func (d *Dir) CheckUploaded(a *donav1.PluginArtifact) error {
 }
 
 // Read returns a chunk of the artifact with a valid digest, or nothing if it is absent.
-func (d *Dir) Read(digest string, offset int64) ([]byte, error) {
+func (d *ClusterDir) Read(digest string, offset int64) ([]byte, error) {
 	if d == nil || offset == 0 && !d.has(digest) {
 		return nil, nil
 	}
@@ -104,11 +103,11 @@ func (d *Dir) Read(digest string, offset int64) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	return io.ReadAll(io.NewSectionReader(f, offset, signed.ChunkSize))
+	return io.ReadAll(io.NewSectionReader(f, offset, ChunkSize))
 }
 
 // fetch obtains an artifact of a verified manifest from the hosts, or else from its URL.
-func (d *Dir) fetch(ctx context.Context, a *donav1.PluginArtifact, cluster Cluster) error {
+func (d *ClusterDir) fetch(ctx context.Context, a *donav1.PluginArtifact, cluster Cluster) error {
 	if d.has(a.Digest) {
 		return nil
 	}
@@ -128,7 +127,7 @@ func (d *Dir) fetch(ctx context.Context, a *donav1.PluginArtifact, cluster Clust
 		return nil
 	})
 	if err != nil && a.Url != "" {
-		fromURL := d.receive(a, func(to io.Writer) error { return signed.Download(ctx, a.Url, a.Size, to) })
+		fromURL := d.receive(a, func(to io.Writer) error { return Download(ctx, a.Url, a.Size, to) })
 		if fromURL == nil {
 			return nil
 		}
@@ -140,7 +139,7 @@ func (d *Dir) fetch(ctx context.Context, a *donav1.PluginArtifact, cluster Clust
 	return nil
 }
 
-func (d *Dir) receive(a *donav1.PluginArtifact, copyTo func(io.Writer) error) error {
+func (d *ClusterDir) receive(a *donav1.PluginArtifact, copyTo func(io.Writer) error) error {
 	f, err := os.Create(d.artifact(a.Digest) + ".download")
 	if err != nil {
 		return err
@@ -154,7 +153,7 @@ func (d *Dir) receive(a *donav1.PluginArtifact, copyTo func(io.Writer) error) er
 
 // prune deletes the artifacts whose paths are not in wanted, except recent uploads. It
 // backdates a wanted one, so that it is deleted as soon as it is no longer wanted.
-func (d *Dir) prune(wanted map[string]bool) error {
+func (d *ClusterDir) prune(wanted map[string]bool) error {
 	entries, err := os.ReadDir(d.path(artifactsDir))
 	for _, e := range entries {
 		info, gone := e.Info()

@@ -1,4 +1,4 @@
-package signed
+package lock
 
 import (
 	"bytes"

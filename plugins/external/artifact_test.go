@@ -1,23 +1,18 @@
-package signed
+package external
 
 import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
-	"crypto/ed25519"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/plugins/lock"
 )
 
 func must(t *testing.T, err error) {
@@ -34,68 +29,11 @@ func wantError(t *testing.T, what string, err error, want string) {
 	}
 }
 
-func TestSignatureCoversTheWholeManifest(t *testing.T) {
-	public, private, err := ed25519.GenerateKey(nil)
-	must(t, err)
-	type manifest = donav1.PluginManifest
-	valid := &manifest{Kind: "probe", Name: "a", Version: "1.0.0", Artifacts: []*donav1.PluginArtifact{{Platform: "linux_amd64", Size: 1, Digest: "sha256:" + strings.Repeat("a", 64)}}}
-	p, err := Sign(valid, private)
-	must(t, err)
-	_, err = Verify(p, []ed25519.PublicKey{public})
-	must(t, err)
-	_, err = Verify(p, nil)
-	wantError(t, "another key", err, "signing key "+KeyID(public)+" is not in")
-	_, err = Verify(&donav1.SignedPlugin{Manifest: p.Manifest}, []ed25519.PublicKey{public})
-	wantError(t, "unsigned", err, "not signed")
-	for want, edit := range map[string]func(*manifest){
-		"kind":                func(m *manifest) { m.Kind = "other" },
-		"name":                func(m *manifest) { m.Name = "../a" },
-		"version":             func(m *manifest) { m.Version = "../1" },
-		"platform":            func(m *manifest) { m.Artifacts[0].Platform = "x" },
-		"digest":              func(m *manifest) { m.Artifacts[0].Digest = "../a" },
-		"must have 1 to":      func(m *manifest) { m.Artifacts[0].Size = MaxSize + 1 },
-		"https://":            func(m *manifest) { m.Artifacts[0].Url = "file:///a" },
-		"several artifacts":   func(m *manifest) { m.Artifacts = append(m.Artifacts, proto.CloneOf(m.Artifacts[0])) },
-		"must be a file name": func(m *manifest) { m.Kind, m.Program = KindCommand, "../a" },
-		"CIDR":                func(m *manifest) { m.Networks = []string{"x"} },
-		"newer version":       func(m *manifest) { m.ProtoReflect().SetUnknown([]byte{0x78, 1}) },
-	} {
-		m, altered := proto.CloneOf(valid), proto.CloneOf(p)
-		edit(m)
-		resigned, err := Sign(m, private)
-		wantError(t, "signing", err, want)
-		altered.Manifest = resigned.Manifest
-		_, err = Verify(altered, []ed25519.PublicKey{public})
-		wantError(t, want, err, "altered after signing")
-	}
-}
-
-func TestOpenSSLKeys(t *testing.T) {
-	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip("missing tool: openssl")
-	}
-	key, keys := filepath.Join(t.TempDir(), "key"), filepath.Join(t.TempDir(), "keys")
-	must(t, exec.Command("openssl", "genpkey", "-algorithm", "ed25519", "-out", key).Run())
-	pem, err := exec.Command("openssl", "pkey", "-in", key, "-pubout").Output()
-	must(t, err)
-	private, err := ReadPrivateKey(key)
-	must(t, err)
-	for text, want := range map[string]string{"# ops\n" + string(pem) + string(pem): "", string(pem) + string(pem[:40]): "not valid PEM", "abc": "not valid PEM"} {
-		must(t, os.WriteFile(keys, []byte(text), 0o644))
-		found, err := ReadPublicKeys(keys)
-		if wantError(t, text, err, want); err == nil && (len(found) != 2 || !found[1].Equal(private.Public())) {
-			t.Errorf("keys: %x", found)
-		}
-	}
-	_, err = ReadPublicKeys(key)
-	wantError(t, "a private key", err, "(PRIVATE KEY) is not an Ed25519 public key")
-}
-
 func TestUnpackRejectsBadArchives(t *testing.T) {
 	link := func(name, to string) *tar.Header {
 		return &tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: to}
 	}
-	many := make([]*tar.Header, maxEntries+1)
+	many := make([]*tar.Header, maxArchiveEntries+1)
 	for i := range many {
 		many[i] = &tar.Header{Typeflag: tar.TypeDir, Name: "d/"}
 	}
@@ -111,7 +49,7 @@ func TestUnpackRejectsBadArchives(t *testing.T) {
 		{"not a regular file", []*tar.Header{{Typeflag: tar.TypeLink, Name: "run", Linkname: "../artifact"}}},
 		{"not a regular file", []*tar.Header{{Typeflag: tar.TypeFifo, Name: "run"}}},
 		{"exists", []*tar.Header{{Name: "run"}, {Name: "run"}}},
-		{"expands to more", []*tar.Header{{Name: "run", Size: MaxSize + 1}}},
+		{"expands to more", []*tar.Header{{Name: "run", Size: lock.MaxArtifactSize + 1}}},
 		{"expands to more", many},
 		{"unexpected EOF", []*tar.Header{{Name: "run", Size: 10}}},
 		{"no file named run", []*tar.Header{{Name: "other"}}},
@@ -142,7 +80,7 @@ func TestPackIsReproducible(t *testing.T) {
 	must(t, Pack(dir, &second))
 	must(t, os.WriteFile(out+"/artifact", first.Bytes(), 0o600))
 	must(t, Unpack(out+"/artifact", out+"/files", "run"))
-	if platform, err := Platform(out + "/files/run"); platform != AnyPlatform || !bytes.Equal(first.Bytes(), second.Bytes()) {
+	if platform, err := PlatformOf(out + "/files/run"); platform != lock.AnyPlatform || !bytes.Equal(first.Bytes(), second.Bytes()) {
 		t.Errorf("platform %q, %v; or the archives differ", platform, err)
 	}
 }

@@ -1,4 +1,4 @@
-package managed
+package external
 
 import (
 	"bufio"
@@ -18,9 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/lock"
-	"github.com/dodona-project/dodona/plugins/signed"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
@@ -39,39 +37,39 @@ func (t trial) equal(other trial) bool {
 // A staged version is unpacked in the staging directory and has passed its trial.
 type staged struct {
 	id      plugins.ID
-	program string           // path
-	entry   lock.Entry       // of a plugin
-	command external.Command // of a command
+	program string     // path
+	entry   lock.Entry // of a plugin
+	command Command    // of a command
 }
 
 // stage fetches, unpacks and tries a verified version. The result is valid until the next call.
 func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s staged, err error) {
-	d, artifact := m.Dir, signed.ArtifactFor(manifest, external.Platform)
+	d, artifact := m.Dir, lock.ArtifactFor(manifest, Platform)
 	if artifact == nil {
-		return s, fmt.Errorf("version %s has no artifact for the platform %s", manifest.Version, external.Platform)
+		return s, fmt.Errorf("version %s has no artifact for the platform %s", manifest.Version, Platform)
 	}
 	s.id = plugins.ID{Kind: plugins.Kind(manifest.Kind), Name: manifest.Name}
 	entry := manifest.Name
-	if manifest.Kind == signed.KindCommand {
+	if manifest.Kind == lock.KindCommand {
 		entry = manifest.Program
 	}
-	s.program = d.path(stageDir, manifest.Name, manifest.Version, external.Platform, entry)
+	s.program = d.path(stageDir, manifest.Name, manifest.Version, Platform, entry)
 	if err := cmp.Or(os.RemoveAll(d.path(stageDir)), d.fetch(ctx, artifact, m.Cluster)); err != nil {
 		return s, err
 	}
-	if err := signed.Unpack(d.artifact(artifact.Digest), filepath.Dir(s.program), entry); err != nil {
+	if err := Unpack(d.artifact(artifact.Digest), filepath.Dir(s.program), entry); err != nil {
 		return s, err
 	}
-	if platform, err := signed.Platform(s.program); err != nil || platform != signed.AnyPlatform && platform != external.Platform {
-		return s, cmp.Or(err, fmt.Errorf("the program is built for the platform %s, not %s", platform, external.Platform))
+	if platform, err := PlatformOf(s.program); err != nil || platform != lock.AnyPlatform && platform != Platform {
+		return s, cmp.Or(err, fmt.Errorf("the program is built for the platform %s, not %s", platform, Platform))
 	}
-	stage, err := external.Open(external.Options{Dir: d.path(stageDir), Unpinned: true})
+	stage, err := Open(Options{Dir: d.path(stageDir), Unpinned: true})
 	if err != nil {
 		return s, err
 	}
 	defer func() { _ = stage.Close() }()
-	if manifest.Kind == signed.KindCommand { // validated, but not run: it has no startup protocol
-		s.command = external.Command{Name: manifest.Name, Args: manifest.Args, Env: manifest.Env}
+	if manifest.Kind == lock.KindCommand { // validated, but not run: it has no startup protocol
+		s.command = Command{Name: manifest.Name, Args: manifest.Args, Env: manifest.Env}
 		for _, network := range manifest.Networks {
 			s.command.Networks = append(s.command.Networks, netip.MustParsePrefix(network)) // validated with the manifest
 		}
@@ -87,7 +85,7 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s 
 		return s, err
 	}
 	file.Version = manifest.Version
-	s.entry = lock.Entry{Name: manifest.Name, Version: manifest.Version, Kind: manifest.Kind, Platforms: map[string]string{external.Platform: file.Digest}}
+	s.entry = lock.Entry{Name: manifest.Name, Version: manifest.Version, Kind: manifest.Kind, Platforms: map[string]string{Platform: file.Digest}}
 	if t := (trial{manifest, configs}); t.equal(m.lastTrial) {
 		file.Program.Close()
 	} else if err = m.Host.Try(ctx, s.id, file, configs); err == nil {
@@ -125,14 +123,14 @@ func (m *Member) install(ctx context.Context, p *donav1.SignedPlugin, manifest *
 		}
 	}
 	d, record := m.Dir, m.Dir.manifestFile(s.id.Name, s.entry)
-	if s.id.Kind == signed.KindCommand {
+	if s.id.Kind == lock.KindCommand {
 		record = d.manifestFile(s.id.Name, s.command)
 	}
 	data, err := proto.Marshal(p)
 	if err := cmp.Or(err, atomicfile.Write(record, data)); err != nil {
 		return err
 	}
-	if s.id.Kind == signed.KindCommand {
+	if s.id.Kind == lock.KindCommand {
 		_, err = d.catalog.InstallCommand(ctx, s.program, s.command)
 	} else {
 		err = m.switchTo(ctx, s)
@@ -151,7 +149,7 @@ func (m *Member) switchTo(ctx context.Context, s staged) error {
 	if err != nil {
 		return err
 	}
-	if file, err := d.catalog.Look(s.id); err == nil && file.Version == s.entry.Version && file.Digest == s.entry.Platforms[external.Platform] {
+	if file, err := d.catalog.Look(s.id); err == nil && file.Version == s.entry.Version && file.Digest == s.entry.Platforms[Platform] {
 		return nil // only the signature is new
 	}
 	target := d.path(s.id.Name, s.entry.Version)
@@ -184,7 +182,7 @@ func (m *Member) remove(ctx context.Context, in installation) error {
 
 // stop tells the supervisor that a plugin is gone. If that fails, its own polling does.
 func (m *Member) stop(ctx context.Context, id plugins.ID) {
-	if id.Kind != signed.KindCommand {
+	if id.Kind != lock.KindCommand {
 		_ = m.Host.Sync(ctx, id)
 	}
 }
@@ -194,11 +192,11 @@ func (m *Member) overridden(id plugins.ID) string {
 	if s := m.status(id); s != nil && s.Source != string(plugins.SourceFile) {
 		return "a plugin of the same name with the source " + s.Source + " takes precedence"
 	}
-	local, err := external.Open(external.Options{Dir: m.LocalDir})
+	local, err := Open(Options{Dir: m.LocalDir})
 	if m.LocalDir == "" || err != nil {
 		return ""
 	}
-	if id.Kind == signed.KindCommand {
+	if id.Kind == lock.KindCommand {
 		if slices.Contains(local.Commands(), id.Name) {
 			return "the local command in " + local.Path() + " takes precedence"
 		}

@@ -1,12 +1,4 @@
-// Package managed keeps a host or checker in step with the cluster's plugin pins: it fetches,
-// verifies, tries and installs signed plugins, and reports the results. The host and
-// proxy-checker each run one Member. It is not an API for applications.
-//
-// The directory is an ordinary plugin directory (package external), with two additions:
-//
-//	DIR/_artifacts/<SHA-256>        artifacts, as uploaded
-//	DIR/_manifests/<name>@<hash>    the signed manifest that authorizes an installed plugin
-package managed
+package external
 
 import (
 	"cmp"
@@ -25,8 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/external"
-	"github.com/dodona-project/dodona/plugins/signed"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -36,25 +27,29 @@ const (
 	stageDir     = "_stage"
 )
 
-// A Dir holds the cluster plugins of one member. A nil Dir trusts nothing and is empty.
-type Dir struct {
-	catalog *external.Dir
+// A ClusterDir holds the cluster plugins of one member. A nil ClusterDir trusts nothing and is
+// empty. It is an ordinary plugin directory with two additions:
+//
+//	DIR/_artifacts/<SHA-256>        artifacts, as uploaded
+//	DIR/_manifests/<name>@<hash>    the signed manifest that authorizes an installed plugin
+type ClusterDir struct {
+	catalog *Dir
 	keys    atomic.Pointer[[]ed25519.PublicKey]
 	log     hclog.Logger
 }
 
-// Open creates the directory and removes the plugins that none of keys has signed. Without
+// OpenCluster creates the directory and removes the plugins that none of keys has signed. Without
 // keys it returns nil.
-func Open(path string, keys []ed25519.PublicKey, log hclog.Logger) (d *Dir, err error) {
+func OpenCluster(path string, keys []ed25519.PublicKey, log hclog.Logger) (d *ClusterDir, err error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
-	d = &Dir{log: log}
+	d = &ClusterDir{log: log}
 	d.keys.Store(&keys)
 	if err := cmp.Or(os.MkdirAll(filepath.Join(path, artifactsDir), 0o700), os.MkdirAll(filepath.Join(path, manifestsDir), 0o700)); err != nil {
 		return nil, err
 	}
-	if d.catalog, err = external.Open(external.Options{Dir: path, Logger: log}); err != nil {
+	if d.catalog, err = Open(Options{Dir: path, Logger: log}); err != nil {
 		return nil, err
 	}
 	// Nothing runs from an unreadable directory, and the Member reports the error.
@@ -63,7 +58,7 @@ func Open(path string, keys []ed25519.PublicKey, log hclog.Logger) (d *Dir, err 
 }
 
 // Catalog returns the installed plugins, for the supervisor.
-func (d *Dir) Catalog() *external.Dir {
+func (d *ClusterDir) Catalog() *Dir {
 	if d == nil {
 		return nil
 	}
@@ -72,22 +67,22 @@ func (d *Dir) Catalog() *external.Dir {
 
 // SetKeys replaces the trusted keys. Within seconds, the Member stops and removes the
 // plugins that none of them has signed.
-func (d *Dir) SetKeys(keys []ed25519.PublicKey) {
+func (d *ClusterDir) SetKeys(keys []ed25519.PublicKey) {
 	if d != nil {
 		d.keys.Store(&keys)
 	}
 }
 
 // Verify returns the manifest of a plugin if a trusted key has signed it.
-func (d *Dir) Verify(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
+func (d *ClusterDir) Verify(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
 	if d != nil {
-		return signed.Verify(p, *d.keys.Load())
+		return lock.VerifyManifest(p, *d.keys.Load())
 	}
-	_, err := signed.Verify(p, nil)
+	_, err := lock.VerifyManifest(p, nil)
 	return nil, fmt.Errorf("%w (cluster plugins are off; adding the first key requires a restart)", err)
 }
 
-func (d *Dir) path(elem ...string) string {
+func (d *ClusterDir) path(elem ...string) string {
 	return filepath.Join(d.catalog.Path(), filepath.Join(elem...))
 }
 
@@ -101,14 +96,14 @@ type installation struct {
 
 // manifestFile names a manifest after the local pin that it authorizes, so that it can be
 // written before that pin and is never mistaken for another's.
-func (d *Dir) manifestFile(name string, pin any) string {
+func (d *ClusterDir) manifestFile(name string, pin any) string {
 	text, _ := json.Marshal(pin) // plain data
 	return d.path(manifestsDir, fmt.Sprintf("%s@%x", name, sha256.Sum256(text)))
 }
 
 // installed lists the trusted installations by name. It removes the others, and calls
 // removed for each.
-func (d *Dir) installed(ctx context.Context, removed func(plugins.ID)) (map[string]installation, error) {
+func (d *ClusterDir) installed(ctx context.Context, removed func(plugins.ID)) (map[string]installation, error) {
 	if d == nil {
 		return nil, nil
 	}
@@ -122,7 +117,7 @@ func (d *Dir) installed(ctx context.Context, removed func(plugins.ID)) (map[stri
 	}
 	for _, name := range d.catalog.Commands() {
 		if c, err := d.catalog.Command(name); err == nil {
-			all = append(all, installation{id: plugins.ID{Kind: signed.KindCommand, Name: name}, manifestFile: d.manifestFile(name, c)})
+			all = append(all, installation{id: plugins.ID{Kind: lock.KindCommand, Name: name}, manifestFile: d.manifestFile(name, c)})
 		}
 	}
 	trusted := map[string]installation{}
@@ -146,8 +141,8 @@ func (d *Dir) installed(ctx context.Context, removed func(plugins.ID)) (map[stri
 	return trusted, err
 }
 
-func (d *Dir) remove(ctx context.Context, in installation) error {
-	command := in.id.Kind == signed.KindCommand
+func (d *ClusterDir) remove(ctx context.Context, in installation) error {
+	command := in.id.Kind == lock.KindCommand
 	if !command { // first, so that it cannot run even if the disk is too full to write the lock
 		if err := os.RemoveAll(d.path(in.id.Name)); err != nil {
 			return err

@@ -1,4 +1,4 @@
-package signed
+package external
 
 import (
 	"archive/tar"
@@ -21,24 +21,22 @@ import (
 )
 
 const (
-	// MaxSize limits an artifact, and the contents of an archive, in bytes.
-	MaxSize = 256 << 20
 	// ChunkSize is how much of an artifact one message carries.
 	ChunkSize = 1 << 20
 
-	maxEntries = 16_384
+	maxArchiveEntries = 16_384
 )
 
-// Sum returns the digest and size of a file.
-func Sum(name string) (digest string, size int64, err error) {
+// SumFile returns the digest and size of a file.
+func SumFile(name string) (digest string, size int64, err error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return "", 0, err
 	}
 	defer func() { _ = f.Close() }()
 	sum := sha256.New()
-	if size, err = io.Copy(sum, io.LimitReader(f, MaxSize+1)); size > MaxSize {
-		err = fmt.Errorf("the artifact exceeds the limit of %d bytes", MaxSize)
+	if size, err = io.Copy(sum, io.LimitReader(f, lock.MaxArtifactSize+1)); size > lock.MaxArtifactSize {
+		err = fmt.Errorf("the artifact exceeds the limit of %d bytes", lock.MaxArtifactSize)
 	}
 	return fmt.Sprintf("sha256:%x", sum.Sum(nil)), size, err
 }
@@ -78,8 +76,8 @@ func Download(ctx context.Context, address string, limit int64, to io.Writer) er
 	return err
 }
 
-// Platform returns the platform that a program is built for, or AnyPlatform for a script.
-func Platform(name string) (string, error) {
+// PlatformOf returns the platform that a program is built for, or lock.AnyPlatform for a script.
+func PlatformOf(name string) (string, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return "", err
@@ -91,15 +89,15 @@ func Platform(name string) (string, error) {
 	case err != nil || platform != "":
 		return platform, err
 	case len(header) < 2 || string(header[:2]) != "#!":
-		return "", errors.New("the artifact is neither a program for a supported platform nor a script starting with #!")
+		return "", errors.New("the artifact is neither a program for a supported platform nor a script with a #! line")
 	}
-	return AnyPlatform, nil
+	return lock.AnyPlatform, nil
 }
 
 // Pack archives the contents of a directory. Equal contents give equal bytes.
 func Pack(dir string, to io.Writer) error {
 	files, zipped := os.DirFS(dir), gzip.NewWriter(to)
-	archive, left := tar.NewWriter(zipped), int64(MaxSize)
+	archive, left := tar.NewWriter(zipped), int64(lock.MaxArtifactSize)
 	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -113,7 +111,7 @@ func Pack(dir string, to io.Writer) error {
 			return cmp.Or(err, archive.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target}))
 		}
 		if left -= info.Size(); !info.Mode().IsRegular() || left < 0 {
-			return fmt.Errorf("%s is a special file, or the directory exceeds the limit of %d bytes", name, MaxSize)
+			return fmt.Errorf("%s is a special file, or the directory exceeds the limit of %d bytes", name, lock.MaxArtifactSize)
 		}
 		f, err := files.Open(name)
 		if err != nil {
@@ -163,7 +161,7 @@ func extract(root *os.Root, zipped io.Reader) error {
 		return err
 	}
 	var links []string
-	archive, left := tar.NewReader(io.LimitReader(unzipped, 2*MaxSize)), int64(MaxSize) // headers count too
+	archive, left := tar.NewReader(io.LimitReader(unzipped, 2*lock.MaxArtifactSize)), int64(lock.MaxArtifactSize) // headers count too
 	for n := 0; ; n++ {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -173,8 +171,8 @@ func extract(root *os.Root, zipped io.Reader) error {
 		}
 		name := path.Clean(h.Name)
 		switch {
-		case n == maxEntries || h.Size > left:
-			return fmt.Errorf("it expands to more than %d entries or %d bytes", maxEntries, MaxSize)
+		case n == maxArchiveEntries || h.Size > left:
+			return fmt.Errorf("it expands to more than %d entries or %d bytes", maxArchiveEntries, lock.MaxArtifactSize)
 		case !filepath.IsLocal(name):
 			return fmt.Errorf("the path %.100q is outside the directory", h.Name)
 		case h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader:

@@ -1,7 +1,4 @@
-// Package signed defines the format of cluster plugins: Ed25519 keys, signed manifests and
-// artifacts. The CLI creates them, and hosts and checkers verify them. It is not an API for
-// applications.
-package signed
+package lock
 
 import (
 	"crypto/ed25519"
@@ -15,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -24,6 +20,8 @@ const (
 	KindCommand = "command"
 	// AnyPlatform is the platform of a script.
 	AnyPlatform = "any"
+	// MaxArtifactSize limits an artifact, and the contents of an archive, in bytes.
+	MaxArtifactSize = 256 << 20
 
 	maxManifest = 16 << 10
 	// signaturePrefix keeps a signature made for another purpose from being valid here.
@@ -38,29 +36,29 @@ var digestSyntax = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 // ValidDigest reports whether text is sha256: followed by 64 lowercase hex digits.
 func ValidDigest(text string) bool { return digestSyntax.MatchString(text) }
 
-// Sign validates and signs a manifest.
-func Sign(m *donav1.PluginManifest, key ed25519.PrivateKey) (*donav1.SignedPlugin, error) {
+// SignManifest validates and signs a manifest.
+func SignManifest(m *donav1.PluginManifest, key ed25519.PrivateKey) (*donav1.SignedPlugin, error) {
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
 		return nil, err
 	}
 	p := &donav1.SignedPlugin{Manifest: encoded, PublicKey: key.Public().(ed25519.PublicKey)}
 	p.Signature = ed25519.Sign(key, append([]byte(signaturePrefix), encoded...))
-	_, err = Parse(p)
+	_, err = ParseManifest(p)
 	return p, err
 }
 
-// Verify returns the manifest if it is valid and signed by one of keys.
-func Verify(p *donav1.SignedPlugin, keys []ed25519.PublicKey) (*donav1.PluginManifest, error) {
-	m, err := Parse(p)
+// VerifyManifest returns the manifest if it is valid and signed by one of keys.
+func VerifyManifest(p *donav1.SignedPlugin, keys []ed25519.PublicKey) (*donav1.PluginManifest, error) {
+	m, err := ParseManifest(p)
 	if err == nil && !slices.ContainsFunc(keys, func(k ed25519.PublicKey) bool { return slices.Equal(k, p.PublicKey) }) {
 		return nil, fmt.Errorf("signing key %s %w", KeyID(p.PublicKey), ErrUntrusted)
 	}
 	return m, err
 }
 
-// Parse is Verify with any key. Use its result only for display and bookkeeping.
-func Parse(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
+// ParseManifest is VerifyManifest with any key. Use its result only for display and bookkeeping.
+func ParseManifest(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
 	m := new(donav1.PluginManifest)
 	switch {
 	case len(p.GetSignature()) == 0 || len(p.PublicKey) != ed25519.PublicKeySize:
@@ -79,12 +77,12 @@ func Parse(p *donav1.SignedPlugin) (*donav1.PluginManifest, error) {
 }
 
 func validate(m *donav1.PluginManifest) error {
-	_, semantic := lock.ParseVersion(m.Version)
+	_, semantic := ParseVersion(m.Version)
 	switch {
-	case m.Kind != KindCommand && !slices.Contains(lock.Kinds, m.Kind):
-		return fmt.Errorf("kind %.64q must be one of %s", m.Kind, strings.Join(lock.Kinds, ", "))
-	case !lock.ValidName(m.Name):
-		return fmt.Errorf("name %.64q must be %s", m.Name, lock.NameRule)
+	case m.Kind != KindCommand && !slices.Contains(Kinds, m.Kind):
+		return fmt.Errorf("kind %.64q must be one of %s", m.Kind, strings.Join(Kinds, ", "))
+	case !ValidName(m.Name):
+		return fmt.Errorf("name %.64q must be %s", m.Name, NameRule)
 	case !semantic:
 		return fmt.Errorf("version %.64q must be a semantic version, such as 1.2.0", m.Version)
 	case len(m.Artifacts) == 0:
@@ -101,14 +99,14 @@ func validate(m *donav1.PluginManifest) error {
 	}
 	for _, a := range m.Artifacts {
 		switch {
-		case a.Platform != AnyPlatform && !lock.ValidPlatform(a.Platform):
+		case a.Platform != AnyPlatform && !ValidPlatform(a.Platform):
 			return fmt.Errorf("platform %.64q must be any or OS_ARCH, such as linux_amd64", a.Platform)
 		case ArtifactFor(m, a.Platform) != a:
 			return fmt.Errorf("there are several artifacts for the platform %s", a.Platform)
 		case !ValidDigest(a.Digest):
 			return fmt.Errorf("digest %.80q must be sha256: followed by 64 lowercase hex digits", a.Digest)
 		case a.Size <= 0 || a.Size > MaxSize:
-			return fmt.Errorf("the artifact for %s has %d bytes: it must have 1 to %d", a.Platform, a.Size, MaxSize)
+			return fmt.Errorf("the artifact for %s has %d bytes: it must have 1 to %d", a.Platform, a.Size, MaxArtifactSize)
 		case a.Url != "" && !strings.HasPrefix(a.Url, "https://"):
 			return fmt.Errorf("the URL of the artifact for %s must start with https://", a.Platform)
 		}
