@@ -30,7 +30,8 @@ func TestUnitsRestartAfterACrash(t *testing.T) {
 			t.Errorf("%s: Restart=%v, want always", unit, got)
 		}
 		for _, status := range settings["RestartPreventExitStatus"] {
-			if status != "3" {
+			released := filepath.Base(unit) == "dona-run@.service" && (status == "0" || status == "6") // retired or rolled back
+			if status != "3" && !released {
 				t.Errorf("%s is not restarted after exit status %s", unit, status)
 			}
 		}
