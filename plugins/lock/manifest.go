@@ -105,7 +105,7 @@ func validate(m *donav1.PluginManifest) error {
 			return fmt.Errorf("there are several artifacts for the platform %s", a.Platform)
 		case !ValidDigest(a.Digest):
 			return fmt.Errorf("digest %.80q must be sha256: followed by 64 lowercase hex digits", a.Digest)
-		case a.Size <= 0 || a.Size > MaxSize:
+		case a.Size <= 0 || a.Size > MaxArtifactSize:
 			return fmt.Errorf("the artifact for %s has %d bytes: it must have 1 to %d", a.Platform, a.Size, MaxArtifactSize)
 		case a.Url != "" && !strings.HasPrefix(a.Url, "https://"):
 			return fmt.Errorf("the URL of the artifact for %s must start with https://", a.Platform)

@@ -31,7 +31,7 @@ func TestSignatureCoversTheWholeManifest(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(nil)
 	must(t, err)
 	type manifest = donav1.PluginManifest
-	valid := &manifest{Kind: "probe", Name: "a", Version: "1.0.0", Artifacts: []*donav1.PluginArtifact{{Platform: "linux_amd64", Size: 1, Digest: "sha256:" + strings.Repeat("a", 64)}}}
+	valid := &manifest{Kind: "probe", Name: "a", Version: "1.0.0", Artifacts: []*donav1.PluginArtifact{{Platform: "linux_amd64", Size: MaxArtifactSize, Digest: "sha256:" + strings.Repeat("a", 64)}}}
 	p, err := SignManifest(valid, private)
 	must(t, err)
 	_, err = VerifyManifest(p, []ed25519.PublicKey{public})
