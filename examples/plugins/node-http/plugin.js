@@ -24,6 +24,10 @@ process.on('uncaughtException', (err) => log('error', 'uncaught exception', { er
 function load() {
   const own = path.join(__dirname, 'proto');
   const dir = fs.existsSync(own) ? own : path.join(__dirname, '../../../proto');
+  if (!fs.existsSync(dir)) {
+    process.stderr.write('no .proto files: copy the directory proto beside this script, and install it again\n');
+    process.exit(1);
+  }
   const files = ['lifecycle', 'probe'].map((name) => `plugin/v1/${name}.proto`);
   return grpc.loadPackageDefinition(loader.loadSync(files, { includeDirs: [dir], longs: Number, enums: String, defaults: true, oneofs: true })).plugin.v1;
 }

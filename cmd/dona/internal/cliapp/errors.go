@@ -105,6 +105,9 @@ func (c *Conn) RPCError(operation string, err error) error {
 		if strings.Contains(msg, "store: no space left") {
 			return Failf("UNAVAILABLE", "%s; free or add space (see dona store info), then try again", msg)
 		}
+		if strings.Contains(msg, "plugin") {
+			return Failf("UNAVAILABLE", "%s; try again when the plugin is running", msg)
+		}
 		return Failf("UNAVAILABLE", "%s; try again when the host is ready", msg)
 	case codes.Internal:
 		if strings.Contains(msg, "without sending trailers") {
