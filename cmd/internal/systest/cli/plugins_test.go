@@ -194,9 +194,7 @@ func TestPluginLifecycleOnTwoHosts(t *testing.T) {
 	s.awaitOutput(status, "invalid key Bearer ***")
 	s.must(os.Remove(s.Path("api.secret")))
 	s.expectFailure("dona plugin reload metrics", "keeping the previous plugin settings")
-	s.Write("api.secret", secret+"-new\r\n")
-	hosts["b"].Signal(syscall.SIGHUP)
-	s.sh("dona plugin reload metrics")
+	s.Write("api.secret", secret+"-new\r\n") // both hosts reload the plugin
 	s.awaitOutput(status, "0 <= max 1")
 	api.with(func() {
 		// Besides the trial call and the preflight; a tick may be 250 ms early.

@@ -158,7 +158,8 @@ func (l *Ledger) addDeployment(t *testing.T, kind string, d map[string]string) {
 	}
 	have.State = d["state"]
 	have.Ends++
-	if d["state"] == "SUCCEEDED" && d["strategy"] != "CANARY" {
+	// A deployment that replaces another variant sets the weights through a rollout.
+	if d["state"] == "SUCCEEDED" && d["strategy"] != "CANARY" && !strings.HasSuffix(d["reason"], " is at 0") {
 		l.soleVariant = l.releases[d["release_id"]]
 	}
 }

@@ -28,7 +28,7 @@ func TestDeliveryCrashPoints(t *testing.T) {
 		weights  string
 		failing  bool // the canary fails
 	}{
-		{recreate, []string{"delivery.before-step:1", "delivery.inside-step:1", "delivery.after-step:1"}, "v2=100", false},
+		{recreate, []string{"delivery.before-step:1", "delivery.inside-step:1", "delivery.after-step:1"}, "v2=100 v1=0", false},
 		{blueGreen, []string{"delivery.before-step:1", "delivery.inside-step:1", "delivery.after-step:1"}, "v2=100 v1=0", false},
 		// The second delivery step ends the deployment, inside the last of the rollout's
 		// three transitions: two steps and the promotion.
@@ -65,11 +65,7 @@ func TestDeliveryCrashPoints(t *testing.T) {
 				}
 				h.Kill()
 				l := ledger.Verify(t, h)
-				rollouts := 0
-				if c.strategy == canary {
-					rollouts = 1
-				}
-				if audited := l.Deployments[d.Id]; audited.State != strings.TrimPrefix(end.String(), "STATE_") || audited.Ends != 1 || len(l.Rollouts) != rollouts || len(l.Deployments) != 1 {
+				if audited := l.Deployments[d.Id]; audited.State != strings.TrimPrefix(end.String(), "STATE_") || audited.Ends != 1 || len(l.Rollouts) != 1 || len(l.Deployments) != 1 {
 					t.Errorf("the audit log has %+v, of %d deployments and %d rollouts", audited, len(l.Deployments), len(l.Rollouts))
 				}
 			})
