@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -27,7 +28,7 @@ func (d *ClusterDir) artifact(digest string) string {
 
 // has reports whether an artifact is present and intact. It deletes a corrupt copy.
 func (d *ClusterDir) has(digest string) bool {
-	actual, _, err := SumFile(d.artifact(digest))
+	actual, _, err := lock.SumFile(d.artifact(digest))
 	if err == nil && actual != digest {
 		d.log.Warn("deleting a corrupt plugin artifact", "digest", digest)
 		_ = os.Remove(d.artifact(digest)) // the next copy replaces it in any case
@@ -41,7 +42,7 @@ var ErrArtifact = errors.New("does not match the signed manifest")
 // keep moves a file into place if it is the artifact, and otherwise deletes it.
 func (d *ClusterDir) keep(f *os.File, a *donav1.PluginArtifact) error {
 	defer func() { _ = os.Remove(f.Name()) }()
-	digest, size, err := SumFile(f.Name())
+	digest, size, err := lock.SumFile(f.Name())
 	switch err = cmp.Or(err, f.Sync()); {
 	case err != nil:
 		return err
@@ -103,7 +104,7 @@ func (d *ClusterDir) Read(digest string, offset int64) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	return io.ReadAll(io.NewSectionReader(f, offset, ChunkSize))
+	return io.ReadAll(io.NewSectionReader(f, offset, lock.ChunkSize))
 }
 
 // fetch obtains an artifact of a verified manifest from the hosts, or else from its URL.
@@ -127,7 +128,7 @@ func (d *ClusterDir) fetch(ctx context.Context, a *donav1.PluginArtifact, cluste
 		return nil
 	})
 	if err != nil && a.Url != "" {
-		fromURL := d.receive(a, func(to io.Writer) error { return Download(ctx, a.Url, a.Size, to) })
+		fromURL := d.receive(a, func(to io.Writer) error { return lock.Download(ctx, a.Url, a.Size, to) })
 		if fromURL == nil {
 			return nil
 		}

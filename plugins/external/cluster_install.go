@@ -57,10 +57,10 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s 
 	if err := cmp.Or(os.RemoveAll(d.path(stageDir)), d.fetch(ctx, artifact, m.Cluster)); err != nil {
 		return s, err
 	}
-	if err := Unpack(d.artifact(artifact.Digest), filepath.Dir(s.program), entry); err != nil {
+	if err := lock.Unpack(d.artifact(artifact.Digest), filepath.Dir(s.program), entry); err != nil {
 		return s, err
 	}
-	if platform, err := PlatformOf(s.program); err != nil || platform != lock.AnyPlatform && platform != Platform {
+	if platform, err := lock.ProgramPlatform(s.program); err != nil || platform != lock.AnyPlatform && platform != Platform {
 		return s, cmp.Or(err, fmt.Errorf("the program is built for the platform %s, not %s", platform, Platform))
 	}
 	stage, err := Open(Options{Dir: d.path(stageDir), Unpinned: true})

@@ -8,7 +8,7 @@
 // atomic.
 //
 // It also defines the pins of cluster plugins: manifests that the CLI signs with an Ed25519
-// key, and that hosts and checkers verify.
+// key, and that hosts and checkers verify, and the artifacts that they describe.
 package lock
 
 import (

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -119,8 +118,8 @@ func collect(ctx context.Context, work string, sources []string, m *donav1.Plugi
 		}
 		dir = filepath.Join(dir, filepath.Base(entry))
 		program := filepath.Join(dir, entry)
-		err = external.Unpack(file, dir, entry)
-		platform, platformErr := external.PlatformOf(program)
+		err = lock.Unpack(file, dir, entry)
+		platform, platformErr := lock.ProgramPlatform(program)
 		if err := cmp.Or(err, platformErr); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
@@ -179,10 +178,10 @@ func obtain(ctx context.Context, source, file string, artifact *donav1.PluginArt
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		err = external.Download(ctx, address, lock.MaxArtifactSize, out)
+		err = lock.Download(ctx, address, lock.MaxArtifactSize, out)
 	}
 	if err == nil {
-		artifact.Digest, artifact.Size, err = external.SumFile(file)
+		artifact.Digest, artifact.Size, err = lock.SumFile(file)
 	}
 	if err == nil && want != "" && artifact.Digest != want {
 		err = fmt.Errorf("the download has the digest %s: expected %s", artifact.Digest, want)
@@ -195,7 +194,7 @@ func copyLocal(source string, to io.Writer) error {
 	case err != nil:
 		return err
 	case info.IsDir():
-		return external.Pack(source, to)
+		return lock.Pack(source, to)
 	case !info.Mode().IsRegular() || info.Size() > lock.MaxArtifactSize:
 		return fmt.Errorf("must be a directory or a regular file within the limit of %d bytes", lock.MaxArtifactSize)
 	}
@@ -213,9 +212,9 @@ func upload(c *cliapp.Conn, p *donav1.SignedPlugin, artifact *donav1.PluginArtif
 	if err != nil {
 		return cliapp.Failf("PLUGIN", "%v", err)
 	}
-	for offset := 0; offset < len(data); offset += external.ChunkSize {
+	for offset := 0; offset < len(data); offset += lock.ChunkSize {
 		reply, err := cliapp.Call(c, "upload", donav1.NewClusterPluginsClient(c.GRPC).UploadPluginArtifact, &donav1.UploadPluginArtifactRequest{
-			Plugin: p, Digest: artifact.Digest, Offset: int64(offset), Data: data[offset:min(offset+external.ChunkSize, len(data))],
+			Plugin: p, Digest: artifact.Digest, Offset: int64(offset), Data: data[offset:min(offset+lock.ChunkSize, len(data))],
 		})
 		if err != nil || reply.GetComplete() {
 			return err

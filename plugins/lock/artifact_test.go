@@ -1,4 +1,4 @@
-package external
+package lock
 
 import (
 	"archive/tar"
@@ -8,26 +8,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/dodona-project/dodona/plugins/lock"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func wantError(t *testing.T, what string, err error, want string) {
-	t.Helper()
-	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: got %v, want %q", what, err, want)
-	}
-}
 
 func TestUnpackRejectsBadArchives(t *testing.T) {
 	link := func(name, to string) *tar.Header {
@@ -49,7 +32,7 @@ func TestUnpackRejectsBadArchives(t *testing.T) {
 		{"not a regular file", []*tar.Header{{Typeflag: tar.TypeLink, Name: "run", Linkname: "../artifact"}}},
 		{"not a regular file", []*tar.Header{{Typeflag: tar.TypeFifo, Name: "run"}}},
 		{"exists", []*tar.Header{{Name: "run"}, {Name: "run"}}},
-		{"expands to more", []*tar.Header{{Name: "run", Size: lock.MaxArtifactSize + 1}}},
+		{"expands to more", []*tar.Header{{Name: "run", Size: MaxArtifactSize + 1}}},
 		{"expands to more", many},
 		{"unexpected EOF", []*tar.Header{{Name: "run", Size: 10}}},
 		{"no file named run", []*tar.Header{{Name: "other"}}},
@@ -80,7 +63,7 @@ func TestPackIsReproducible(t *testing.T) {
 	must(t, Pack(dir, &second))
 	must(t, os.WriteFile(out+"/artifact", first.Bytes(), 0o600))
 	must(t, Unpack(out+"/artifact", out+"/files", "run"))
-	if platform, err := PlatformOf(out + "/files/run"); platform != lock.AnyPlatform || !bytes.Equal(first.Bytes(), second.Bytes()) {
+	if platform, err := ProgramPlatform(out + "/files/run"); platform != AnyPlatform || !bytes.Equal(first.Bytes(), second.Bytes()) {
 		t.Errorf("platform %q, %v; or the archives differ", platform, err)
 	}
 }

@@ -1,4 +1,4 @@
-package external
+package lock
 
 import (
 	"archive/tar"
@@ -16,8 +16,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-
-	"github.com/dodona-project/dodona/plugins/lock"
 )
 
 const (
@@ -35,8 +33,8 @@ func SumFile(name string) (digest string, size int64, err error) {
 	}
 	defer func() { _ = f.Close() }()
 	sum := sha256.New()
-	if size, err = io.Copy(sum, io.LimitReader(f, lock.MaxArtifactSize+1)); size > lock.MaxArtifactSize {
-		err = fmt.Errorf("the artifact exceeds the limit of %d bytes", lock.MaxArtifactSize)
+	if size, err = io.Copy(sum, io.LimitReader(f, MaxArtifactSize+1)); size > MaxArtifactSize {
+		err = fmt.Errorf("the artifact exceeds the limit of %d bytes", MaxArtifactSize)
 	}
 	return fmt.Sprintf("sha256:%x", sum.Sum(nil)), size, err
 }
@@ -76,28 +74,28 @@ func Download(ctx context.Context, address string, limit int64, to io.Writer) er
 	return err
 }
 
-// PlatformOf returns the platform that a program is built for, or lock.AnyPlatform for a script.
-func PlatformOf(name string) (string, error) {
+// ProgramPlatform returns the platform that a program is built for, or AnyPlatform for a script.
+func ProgramPlatform(name string) (string, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = f.Close() }()
 	header, err := io.ReadAll(io.LimitReader(f, 64))
-	platform := lock.PlatformOf(header)
+	platform := PlatformOf(header)
 	switch {
 	case err != nil || platform != "":
 		return platform, err
 	case len(header) < 2 || string(header[:2]) != "#!":
 		return "", errors.New("the artifact is neither a program for a supported platform nor a script with a #! line")
 	}
-	return lock.AnyPlatform, nil
+	return AnyPlatform, nil
 }
 
 // Pack archives the contents of a directory. Equal contents give equal bytes.
 func Pack(dir string, to io.Writer) error {
 	files, zipped := os.DirFS(dir), gzip.NewWriter(to)
-	archive, left := tar.NewWriter(zipped), int64(lock.MaxArtifactSize)
+	archive, left := tar.NewWriter(zipped), int64(MaxArtifactSize)
 	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -111,7 +109,7 @@ func Pack(dir string, to io.Writer) error {
 			return cmp.Or(err, archive.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target}))
 		}
 		if left -= info.Size(); !info.Mode().IsRegular() || left < 0 {
-			return fmt.Errorf("%s is a special file, or the directory exceeds the limit of %d bytes", name, lock.MaxArtifactSize)
+			return fmt.Errorf("%s is a special file, or the directory exceeds the limit of %d bytes", name, MaxArtifactSize)
 		}
 		f, err := files.Open(name)
 		if err != nil {
@@ -161,7 +159,7 @@ func extract(root *os.Root, zipped io.Reader) error {
 		return err
 	}
 	var links []string
-	archive, left := tar.NewReader(io.LimitReader(unzipped, 2*lock.MaxArtifactSize)), int64(lock.MaxArtifactSize) // headers count too
+	archive, left := tar.NewReader(io.LimitReader(unzipped, 2*MaxArtifactSize)), int64(MaxArtifactSize) // headers count too
 	for n := 0; ; n++ {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -172,7 +170,7 @@ func extract(root *os.Root, zipped io.Reader) error {
 		name := path.Clean(h.Name)
 		switch {
 		case n == maxArchiveEntries || h.Size > left:
-			return fmt.Errorf("it expands to more than %d entries or %d bytes", maxArchiveEntries, lock.MaxArtifactSize)
+			return fmt.Errorf("it expands to more than %d entries or %d bytes", maxArchiveEntries, MaxArtifactSize)
 		case !filepath.IsLocal(name):
 			return fmt.Errorf("the path %.100q is outside the directory", h.Name)
 		case h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader:
