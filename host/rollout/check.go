@@ -68,7 +68,7 @@ func (g Gate) Judge(c Counts) Check {
 		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %% of the required %d", c.Errors, c.Requests, percent(g.limit()), g.needed())
 	case short > 0:
 		check.Verdict = Missing
-		check.Detail = fmt.Sprintf("%d of %d required requests", c.Requests, g.needed())
+		check.Detail = fmt.Sprintf("requests: have %d, need %d: need %d more", c.Requests, g.needed(), short)
 	case g.CountsOnly:
 		check.Verdict = Pass
 		check.Detail = fmt.Sprintf("%d of %d requests failed", c.Errors, c.Requests)

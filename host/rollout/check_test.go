@@ -18,9 +18,9 @@ func TestGate(t *testing.T) {
 		want             rollout.Verdict
 		detail           string
 	}{
-		{5, 20, 0, 0, rollout.Missing, "0 of 20 required requests"},
-		{5, 20, 19, 0, rollout.Missing, "19 of 20 required requests"},
-		{5, 20, 19, 1, rollout.Missing, "19 of 20 required requests"},                         // 1 of 20 would pass
+		{5, 20, 0, 0, rollout.Missing, "requests: have 0, need 20: need 20 more"},
+		{5, 20, 19, 0, rollout.Missing, "requests: have 19, need 20: need 1 more"},
+		{5, 20, 19, 1, rollout.Missing, "requests: have 19, need 20: need 1 more"},            // 1 of 20 would pass
 		{5, 20, 2, 2, rollout.Breach, "2 of 2 requests failed: above 5 % of the required 20"}, // 2 of 20 cannot pass
 		{5, 20, 20, 1, rollout.Pass, ""},                                                      // equal passes
 		{5, 20, 20, 2, rollout.Breach, "above 5 %"},
@@ -30,7 +30,7 @@ func TestGate(t *testing.T) {
 		{0, 20, 1, 1, rollout.Breach, ""}, // 0 % is legal: the first error dooms
 		{0, 20, 20, 0, rollout.Pass, ""},
 		{100, 1, 1, 1, rollout.Pass, ""},
-		{5, 0, 0, 0, rollout.Missing, "0 of 1 required requests"}, // 0 reads as 1
+		{5, 0, 0, 0, rollout.Missing, "requests: have 0, need 1: need 1 more"}, // 0 reads as 1
 		{5, 0, 1, 0, rollout.Pass, ""},
 		{5, 0, 1, 1, rollout.Breach, ""},
 		{5, 1, math.MaxUint64, math.MaxUint64 / 20, rollout.Pass, ""},
@@ -51,9 +51,9 @@ func TestGateOfCountsOnly(t *testing.T) {
 		want             rollout.Verdict
 		detail           string
 	}{
-		{0, 0, rollout.Missing, "0 of 20 required requests"},
-		{19, 0, rollout.Missing, "19 of 20 required requests"},
-		{19, 19, rollout.Missing, "19 of 20 required requests"}, // doomed, but not for it to say
+		{0, 0, rollout.Missing, "requests: have 0, need 20: need 20 more"},
+		{19, 0, rollout.Missing, "requests: have 19, need 20: need 1 more"},
+		{19, 19, rollout.Missing, "requests: have 19, need 20: need 1 more"}, // doomed, but not for it to say
 		{20, 0, rollout.Pass, "0 of 20 requests failed"},
 		{20, 20, rollout.Pass, "20 of 20 requests failed"},
 	} {
