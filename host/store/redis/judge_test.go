@@ -155,3 +155,19 @@ func TestBackupClientIsNotAReplica(t *testing.T) {
 		t.Errorf("counted %d replicas, want 1", n)
 	}
 }
+
+func TestReplicasOf(t *testing.T) {
+	for fields, want := range map[string]int64{
+		"state=online,offset=9,lag=0":      1,
+		"state=online,offset=9,lag=5":      1,
+		"state=online,offset=9,lag=-1":     1,
+		"state=online,offset=9,lag=6":      0,
+		"state=online,offset=9,lag=":       0,
+		"state=online,offset=9":            0,
+		"state=wait_bgsave,offset=0,lag=0": 0,
+	} {
+		if got := replicasOf("connected_slaves:1\r\nslave0:ip=127.0.0.1,port=1," + fields + "\r\n"); got != want {
+			t.Errorf("%s: %d replicas, want %d", fields, got, want)
+		}
+	}
+}

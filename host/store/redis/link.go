@@ -184,21 +184,24 @@ func attachedOf(info string) int {
 	return max(n-strings.Count(info, ",port=0,"), 0)
 }
 
-// replicasOf counts the replicas in an INFO answer that are in step and heard.
+// replicasOf counts the replicas in an INFO answer that are online and answered recently.
 func replicasOf(info string) (n int64) {
 	for line := range strings.Lines(info) {
 		name, fields, _ := strings.Cut(strings.TrimSpace(line), ":")
 		if number, ok := strings.CutPrefix(name, "slave"); !ok || strings.Trim(number, "0123456789") != "" {
 			continue
 		}
-		online, lag := false, -1
+		online, recent := false, false
 		for field := range strings.SplitSeq(fields, ",") {
 			online = online || field == "state=online"
 			if text, ok := strings.CutPrefix(field, "lag="); ok {
-				lag, _ = strconv.Atoi(text)
+				// Redis subtracts two different clocks, so the lag is -1 for a few
+				// milliseconds of each second if the replica has just answered.
+				lag, err := strconv.Atoi(text)
+				recent = err == nil && lag <= silent
 			}
 		}
-		if online && lag >= 0 && lag <= silent {
+		if online && recent {
 			n++
 		}
 	}
