@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime"
 	"sync"
+	"syscall"
 )
 
 // The ports lie below those that kernels give to clients, and above those that are
@@ -39,14 +41,26 @@ func Free() (string, error) {
 		for next < end {
 			address := fmt.Sprintf("127.0.0.1:%d", next)
 			next++
-			if l, err := net.Listen("tcp", address); err == nil {
-				return address, l.Close()
+			if available(address) {
+				return address, nil
 			}
 		}
 		if err := takeBlock(); err != nil {
 			return "", err
 		}
 	}
+}
+
+// available reports whether a listener can bind address.
+func available(address string) bool {
+	// A child that is forked now would keep the port bound until it calls exec. On some other
+	// systems, net.Listen takes this lock itself.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	l, err := net.Listen("tcp", address)
+	return err == nil && l.Close() == nil
 }
 
 // takeBlock takes the next block that is nobody's. Processes begin at different ones.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -87,5 +88,35 @@ func TestFree(t *testing.T) {
 	slices.Sort(all)
 	if n := len(slices.Compact(slices.Clone(all))); n != 500 {
 		t.Errorf("of 500 addresses %d are different", n)
+	}
+}
+
+// A child process holds copies of its parent's sockets between fork and exec.
+func TestFreeWhileStartingProcesses(t *testing.T) {
+	if _, err := exec.LookPath("true"); err != nil {
+		t.Skip("missing tool: true")
+	}
+	var starters sync.WaitGroup
+	t.Cleanup(starters.Wait)
+	for range 4 {
+		starters.Go(func() {
+			for t.Context().Err() == nil {
+				if err := exec.Command("true").Run(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range 500 {
+		address, err := loopback.Free()
+		if err != nil {
+			t.Fatal(err)
+		}
+		l, err := net.Listen("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = l.Close()
 	}
 }
