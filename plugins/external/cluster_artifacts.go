@@ -60,6 +60,8 @@ func (d *ClusterDir) Upload(a *donav1.PluginArtifact, offset int64, data []byte)
 	if offset < 0 || offset > a.Size-int64(len(data)) {
 		return false, fmt.Errorf("the upload %w: it exceeds the size of %d bytes", ErrArtifact, a.Size)
 	}
+	d.pruning.RLock()
+	defer d.pruning.RUnlock()
 	if d.has(a.Digest) {
 		return true, os.Chtimes(d.artifact(a.Digest), time.Time{}, time.Now())
 	}
@@ -153,8 +155,11 @@ func (d *ClusterDir) receive(a *donav1.PluginArtifact, copyTo func(io.Writer) er
 }
 
 // prune deletes the artifacts whose paths are not in wanted, except recent uploads. It
-// backdates a wanted one, so that it is deleted as soon as it is no longer wanted.
-func (d *ClusterDir) prune(wanted map[string]bool) error {
+// backdates a pinned one, so that it is deleted as soon as it is no longer wanted. The artifact
+// of a trial keeps its date: if the trial failed, it may just have been uploaded again.
+func (d *ClusterDir) prune(wanted, pinned map[string]bool) error {
+	d.pruning.Lock()
+	defer d.pruning.Unlock()
 	entries, err := os.ReadDir(d.path(artifactsDir))
 	for _, e := range entries {
 		info, gone := e.Info()
@@ -162,7 +167,7 @@ func (d *ClusterDir) prune(wanted map[string]bool) error {
 			continue
 		}
 		switch name, recent := d.path(artifactsDir, e.Name()), time.Since(info.ModTime()) < uploadGrace; {
-		case wanted[name] && recent:
+		case pinned[name] && recent:
 			err = cmp.Or(err, os.Chtimes(name, time.Time{}, time.Now().Add(-2*uploadGrace)))
 		case !wanted[name] && !recent:
 			err = cmp.Or(err, os.Remove(name))

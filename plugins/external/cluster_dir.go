@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -36,6 +37,7 @@ type ClusterDir struct {
 	catalog *Dir
 	keys    atomic.Pointer[[]ed25519.PublicKey]
 	log     hclog.Logger
+	pruning sync.RWMutex // keeps prune from deleting an artifact that Upload reports as present
 }
 
 // OpenCluster creates the directory and removes the plugins that none of keys has signed. Without

@@ -220,15 +220,8 @@ func (m *Member) perform(ctx context.Context, task *donav1.PluginTask) *donav1.P
 // tidy copies the artifacts that this member keeps for others. If complete is true, wanted
 // covers everything that is installed, and the other artifacts are deleted.
 func (m *Member) tidy(ctx context.Context, wanted *donav1.SyncPluginsReply, complete bool) {
-	var versions []*donav1.SignedPlugin
-	for _, pin := range wanted.Pins {
-		versions = append(versions, pin.Current, pin.Previous)
-	}
-	for _, task := range wanted.Tasks {
-		versions = append(versions, task.Trial)
-	}
 	keep := map[string]bool{}
-	for _, version := range versions {
+	retain := func(version *donav1.SignedPlugin) {
 		manifest, _ := m.Dir.Verify(version) // nil if absent or untrusted
 		for _, a := range manifest.GetArtifacts() {
 			keep[m.Dir.artifact(a.Digest)] = true
@@ -237,9 +230,17 @@ func (m *Member) tidy(ctx context.Context, wanted *donav1.SyncPluginsReply, comp
 			}
 		}
 	}
+	for _, pin := range wanted.Pins {
+		retain(pin.Current)
+		retain(pin.Previous)
+	}
+	pinned := maps.Clone(keep)
+	for _, task := range wanted.Tasks {
+		retain(task.Trial)
+	}
 	err := os.RemoveAll(m.Dir.path(stageDir))
 	if complete {
-		err = errors.Join(err, m.Dir.prune(keep))
+		err = errors.Join(err, m.Dir.prune(keep, pinned))
 	}
 	if err != nil {
 		m.Logger.Warn("cannot delete unused plugin files", "error", err)

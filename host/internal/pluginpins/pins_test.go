@@ -1,6 +1,7 @@
 package pluginpins
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -258,7 +259,7 @@ func TestFailedDownloadKeepsTheOldVersion(t *testing.T) {
 	f.want(f.release("1.0.0"), "checker/c STATE_OK")
 	f.want(f.running(c), "1.0.0")
 	for want, corrupt := range map[string]func([]byte) ([]byte, error){
-		"it was altered":   func(data []byte) ([]byte, error) { return append(data[1:], 0), nil },
+		"it was altered":   func(data []byte) ([]byte, error) { return bytes.ToUpper(data), nil },
 		"connection reset": func([]byte) ([]byte, error) { return nil, errors.New("connection reset") },
 		"no host has it":   func([]byte) ([]byte, error) { return nil, nil },
 	} {
@@ -298,7 +299,14 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 		names, _ := filepath.Glob(filepath.Join(f.host.path, pattern))
 		return len(names)
 	}
-	f.until("old versions to be pruned", func() bool { return count("_artifacts/*") == 2 && count("p/*") == 1 && count("_manifests/*") == 1 })
+	stored := func(version string) bool {
+		return count(fmt.Sprintf("_artifacts/%x", sha256.Sum256([]byte(script(version))))) == 1
+	}
+	f.until("old versions to be pruned", func() bool { return !stored("1.0.0") && count("p/*") == 1 && count("_manifests/*") == 1 })
+	// A rejected upload stays, because the administrator may be retrying it right now.
+	if !stored("2.0.0") || !stored("3.0.0") || !stored("4.0.0") {
+		t.Error("a rejected, previous or current artifact was deleted")
+	}
 	f.useMode("3.0.0")
 	f.want(summary(f.Rollback(t.Context(), "admin", "p", false)), "applied=false", "unsupported mode")
 	f.useMode("")
@@ -311,7 +319,7 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 	} {
 		f.must(f.Store.Update(t.Context(), store.Hard, lose))
 		f.until("the alarm", func() bool { return strings.Contains(fmt.Sprint(f.Alarms()), "it stays installed") })
-		if f.want(f.running(f.host), "3.0.0"); count("_artifacts/*") == 0 {
+		if f.want(f.running(f.host), "3.0.0"); !stored("3.0.0") {
 			t.Error("the artifacts were deleted")
 		}
 		f.want(f.release("3.0.0")+fmt.Sprint(f.Alarms()), "applied=true", "[]")
@@ -327,7 +335,7 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 	f.want(f.running(f.host), plugins.ErrUnknown.Error())
 	down = f.start(down.name, down.path, f.keys)
 	f.until("the removal to reach the checker", func() bool {
-		return strings.Contains(f.running(down), plugins.ErrUnknown.Error()) && count("_artifacts/*") == 0
+		return strings.Contains(f.running(down), plugins.ErrUnknown.Error()) && !stored("3.0.0") && !stored("4.0.0")
 	})
 }
 
