@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -62,6 +63,9 @@ func every(period int64, f fault) fault {
 		return f(ctx, n, flush)
 	}
 }
+
+// errorReasons are the expected reasons of the scenarios in which the canary's calls fail.
+var errorReasons = []string{"gate", "worse than stable", "in the last"}
 
 var scenarios = []scenario{
 	{name: "errors", rollback: "gate", canary: every(3, failing)},
@@ -157,7 +161,10 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	if sc.rollback != "" {
 		want = donav1.RolloutStatus_STATE_ROLLED_BACK
 	}
-	if got.GetState() != want || !strings.Contains(got.GetReason(), sc.rollback) {
+	// Each gRPC method has its own error check, which can have enough evidence before the gate.
+	byMethod := strings.HasPrefix(t.service, "grpc") && slices.Contains(errorReasons, sc.rollback) &&
+		strings.HasPrefix(got.GetReason(), "built-in routes: /test.Shop/")
+	if got.GetState() != want || !strings.Contains(got.GetReason(), sc.rollback) && !byMethod {
 		t.Errorf("got %s, want %s with %q in the reason", got.GetState(), want, sc.rollback)
 	}
 }
