@@ -41,6 +41,7 @@ type Config struct {
 	StopSignal   syscall.Signal
 	DrainTimeout time.Duration
 	StopTimeout  time.Duration
+	CrashTimeout time.Duration    // how long to keep reporting a crash at startup; may be 0
 	Stop         <-chan os.Signal // the first signal drains; each later one skips a wait
 	Reload       <-chan os.Signal // forwarded to Command; nil without one
 	Log          *slog.Logger
@@ -78,20 +79,12 @@ func Run(ctx context.Context, c Config) (err error) {
 		s.Log.Info("command started", "pid", c.Command.Process.Pid)
 	}
 	crashed, err := s.monitor(ctx)
-	ctx = context.WithoutCancel(ctx)
 	if crashed {
-		s.Log.Error("command exited unexpectedly; it must keep running in the foreground", "status", c.Command.ProcessState.String())
-		// Losing the port is not the variant's fault, and its address must not be registered.
-		if s.registration == nil {
-			err = s.checkListener()
-		}
-		if err == nil {
-			err = s.setHealth(ctx, healthChange{cause: &ExitError{state: c.Command.ProcessState.String()}})
-		}
+		err = s.reportCrash(ctx)
 	} else if err == nil {
-		s.drain(ctx)
+		s.drain(context.WithoutCancel(ctx))
 	}
-	s.deregister(ctx, s.registration, s.starting)
+	s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 	if s.child == nil {
 		return err
 	}
@@ -187,6 +180,36 @@ func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err er
 	}
 	*r, err = s.Client.Register(ctx, e)
 	return err
+}
+
+// reportCrash marks the endpoint as failed. If the command never became healthy, this report may
+// be all that the hosts learn about its variant, so it waits for one to accept it. Otherwise
+// it does not delay a restart.
+func (s *supervisor) reportCrash(ctx context.Context) error {
+	state, atStartup := s.Command.ProcessState.String(), s.registration == nil
+	s.Log.Error("command exited unexpectedly; it must keep running in the foreground", "status", state)
+	if atStartup {
+		// Losing the port is not the variant's fault, and its address must not be registered.
+		if err := s.checkListener(); err != nil {
+			return err
+		}
+	}
+	err := s.setHealth(context.WithoutCancel(ctx), healthChange{cause: &ExitError{state: state}})
+	if err != nil || !atStartup || s.CrashTimeout == 0 {
+		return err
+	}
+	timeout := time.After(s.CrashTimeout)
+	for s.registration.LeaseID() == "" && !permanent(s.registration.Problem()) && ctx.Err() == nil {
+		select {
+		case <-time.After(statusInterval):
+			continue
+		case <-timeout:
+		case <-s.Stop:
+		}
+		s.Log.Warn("no host has recorded the crash, so a watch of this variant may get no result")
+		break
+	}
+	return nil
 }
 
 func (s *supervisor) drain(ctx context.Context) {

@@ -9,11 +9,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 )
+
+// crashTimeout is as long as dona rollout watch waits for a host.
+const crashTimeout = 30 * time.Second
 
 // containerTools publish a port through a process that the command does not start.
 var containerTools = []string{"docker", "podman", "nerdctl"}
@@ -66,7 +70,7 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 			if err := o.complete(args[0], args[1:]); err != nil {
 				return err
 			}
-			o.Command.Env = append(os.Environ(), "PORT="+port)
+			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+port), crashTimeout
 			return o.run(cmd.Context(), a)
 		},
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
@@ -45,4 +46,25 @@ trap 'echo interrupted; exit' INT; python3 -m http.server -b 127.0.0.1 $2`)
 	first.WaitForOutput("interrupted")
 	first.expectExit(0)
 	s.expectEndpoints(0, 0)
+}
+
+func TestRunReportsAStartupCrashToAStalledHost(t *testing.T) {
+	s := newSandbox(t)
+	host := s.startHost("--dev")
+	host.signal(syscall.SIGSTOP)
+	crash := func(name string) *process {
+		p := s.start(name, "dona run web --variant v1 -- sh -c 'exit 3'")
+		p.WaitForOutput("command exited unexpectedly")
+		return p
+	}
+	impatient := crash("impatient")
+	impatient.signal(syscall.SIGINT)
+	impatient.expectExit(3)
+	impatient.WaitForOutput("no host has recorded the crash")
+
+	patient := crash("patient")
+	time.Sleep(3 * time.Second) // longer than an ordinary deregistration waits
+	host.signal(syscall.SIGCONT)
+	patient.expectExit(3)
+	s.expectFailure("dona rollout watch web --variant v1 --max-wait 1m", "it crashed at startup: the command exited: exit status 3")
 }
