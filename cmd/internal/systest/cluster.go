@@ -21,13 +21,26 @@ type Cluster struct {
 	Admin    string // the operator's identity directory
 	Bundle   string // the trust bundle file
 	Operator *Link  // used by Dona
+	relayed  bool
 }
 
 // StartCluster starts Redis and the named hosts as the operations guide does.
 // settings is YAML that is appended to each host's generated configuration.
 func (s *System) StartCluster(settings string, names ...string) *Cluster {
 	s.t.Helper()
-	c := &Cluster{System: s, Redis: s.StartRedis(), Admin: s.Path(names[0], "admin/operator")}
+	return s.startCluster(false, settings, names)
+}
+
+// StartRelayedCluster is StartCluster with each host's Store and Peers relays, for tests that
+// cut those connections. Relays run in the test's process, so a busy test makes the store time out.
+func (s *System) StartRelayedCluster(settings string, names ...string) *Cluster {
+	s.t.Helper()
+	return s.startCluster(true, settings, names)
+}
+
+func (s *System) startCluster(relayed bool, settings string, names []string) *Cluster {
+	s.t.Helper()
+	c := &Cluster{System: s, Redis: s.StartRedis(), Admin: s.Path(names[0], "admin/operator"), relayed: relayed}
 	c.Bundle = filepath.Join(c.Admin, "bundle.pem")
 	for _, name := range names {
 		c.Hosts = append(c.Hosts, c.startHost(name, settings))
@@ -39,10 +52,14 @@ func (s *System) StartCluster(settings string, names ...string) *Cluster {
 func (c *Cluster) startHost(name, settings string) *Host {
 	c.t.Helper()
 	h := c.newHost(name)
-	h.Config, h.Store, h.Peers = c.Path(name, "dona.yaml"), c.Relay(c.Redis.Address), c.Relay(h.GRPC)
-	h.Flags = []string{"--grpc-advertise", h.Peers.Address}
+	store, advertised := c.Redis.Address, h.GRPC
+	if c.relayed {
+		h.Store, h.Peers = c.Relay(store), c.Relay(advertised)
+		store, advertised = h.Store.Address, h.Peers.Address
+	}
+	h.Config, h.Flags = c.Path(name, "dona.yaml"), []string{"--grpc-advertise", advertised}
 	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", h.HTTP,
-		"--store", "redis://" + h.Store.Address, "--redis-password-file", c.Write(name+".password", RedisPassword)}
+		"--store", "redis://" + store, "--redis-password-file", c.Write(name+".password", RedisPassword)}
 	if len(c.Hosts) > 0 {
 		args = append(args, "--join", c.Hosts[0].DataDir)
 	}

@@ -38,8 +38,8 @@ type Host struct {
 	Fallback  string // another host, which Dial's connections use while this one is down
 
 	// Only in a Cluster:
-	Store *Relay           // from this host to Redis
-	Peers *Relay           // from other hosts to this one
+	Store *Relay           // from this host to Redis; nil unless the cluster is relayed
+	Peers *Relay           // from other hosts to this one; likewise
 	Conn  *grpc.ClientConn // with the operator's identity, through no relay
 }
 

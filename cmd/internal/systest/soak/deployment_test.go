@@ -88,7 +88,7 @@ type deployment struct {
 
 func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d := &deployment{
-		Cluster: systest.New(t, programs).StartCluster(hostSettings(s.ttl), hostNames...),
+		Cluster: systest.New(t, programs).StartRelayedCluster(hostSettings(s.ttl), hostNames...),
 		t:       t, scenario: s, history: newHistory(s),
 		processes: map[string]*systest.Process{}, links: map[string][]*systest.Relay{}, addresses: map[string]string{},
 	}
