@@ -61,6 +61,11 @@ func TestLogOutlivesTheProcess(t *testing.T) {
 		s := stateOf(t, h, "acts")
 		return s.GetState() == "ready" && s.GetGeneration() == 2
 	})
+	until(t, "the second start to be logged", nil, func() bool { // just after the state changes
+		return slices.ContainsFunc(logOf(t, h, actsID), func(l plugins.LogLine) bool {
+			return l.Generation == 2 && strings.Contains(l.Text, "plugin is ready")
+		})
+	})
 	say("second life")
 	until(t, "the second process' line", nil, func() bool { _, ok := line(logOf(t, h, actsID), "second life"); return ok })
 
@@ -101,6 +106,7 @@ func TestLogOutlivesTheProcess(t *testing.T) {
 func TestStuckFollowerHoldsUpNobody(t *testing.T) {
 	o := newOptions(t)
 	o.Logger = nil // nobody wants to read it all
+	longDeadlines(&o)
 	h := startHost(t, o)
 	f := analysis.New(h)
 	await(t, h, plugins.KindAnalysis, "acts")
