@@ -299,14 +299,19 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 		names, _ := filepath.Glob(filepath.Join(f.host.path, pattern))
 		return len(names)
 	}
-	stored := func(version string) bool {
-		return count(fmt.Sprintf("_artifacts/%x", sha256.Sum256([]byte(script(version))))) == 1
+	artifact := func(version string) string {
+		return fmt.Sprintf("_artifacts/%x", sha256.Sum256([]byte(script(version))))
 	}
-	f.until("old versions to be pruned", func() bool { return !stored("1.0.0") && count("p/*") == 1 && count("_manifests/*") == 1 })
+	stored := func(version string) bool { return count(artifact(version)) == 1 }
+	f.until("old versions to be pruned", func() bool { return count("_artifacts/*") == 4 && count("p/*") == 1 && count("_manifests/*") == 1 })
 	// A rejected upload stays, because the administrator may be retrying it right now.
-	if !stored("2.0.0") || !stored("3.0.0") || !stored("4.0.0") {
-		t.Error("a rejected, previous or current artifact was deleted")
+	if !stored("2.0.0") || !stored("9.0.0") || !stored("3.0.0") || !stored("4.0.0") {
+		t.Fatal("a rejected, previous or current artifact was deleted")
 	}
+	for _, rejected := range []string{"2.0.0", "9.0.0"} {
+		f.must(os.Chtimes(filepath.Join(f.host.path, artifact(rejected)), time.Time{}, time.Now().Add(-time.Hour)))
+	}
+	f.until("the rejected uploads to expire", func() bool { return count("_artifacts/*") == 2 })
 	f.useMode("3.0.0")
 	f.want(summary(f.Rollback(t.Context(), "admin", "p", false)), "applied=false", "unsupported mode")
 	f.useMode("")
@@ -335,7 +340,7 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 	f.want(f.running(f.host), plugins.ErrUnknown.Error())
 	down = f.start(down.name, down.path, f.keys)
 	f.until("the removal to reach the checker", func() bool {
-		return strings.Contains(f.running(down), plugins.ErrUnknown.Error()) && !stored("3.0.0") && !stored("4.0.0")
+		return strings.Contains(f.running(down), plugins.ErrUnknown.Error()) && count("_artifacts/*") == 0
 	})
 }
 

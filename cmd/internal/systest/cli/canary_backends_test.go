@@ -87,6 +87,8 @@ type trial struct {
 	ctx            context.Context
 	service        string
 	stable, canary *backend
+
+	distinctMethods bool // each gRPC call has a method name of its own
 }
 
 func (r *rig) newTrial(t *testing.T, service string) *trial {

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing/iotest"
 	"time"
 
@@ -60,11 +61,11 @@ var paths = map[string]func(*trial) caller{
 	},
 	"grpc": func(t *trial) caller {
 		resolver := donagrpc.Resolver(t.rig.client, donagrpc.Config{})
-		return grpcCaller(t.grpc("dona:///"+t.service, credentials.NewTLS(t.rig.upstreamTLS), grpc.WithResolvers(resolver), donagrpc.WithStreams()))
+		return t.grpcCaller(t.grpc("dona:///"+t.service, credentials.NewTLS(t.rig.upstreamTLS), grpc.WithResolvers(resolver), donagrpc.WithStreams()))
 	},
 	"grpc-proxy": func(t *trial) caller {
 		t.expose()
-		return grpcCaller(t.grpc(t.rig.proxy, insecure.NewCredentials(), grpc.WithAuthority(t.service)))
+		return t.grpcCaller(t.grpc(t.rig.proxy, insecure.NewCredentials(), grpc.WithAuthority(t.service)))
 	},
 }
 
@@ -94,9 +95,13 @@ func (t *trial) httpCaller(transport http.RoundTripper, base string) caller {
 	}
 }
 
-func grpcCaller(conn *grpc.ClientConn) caller {
+func (t *trial) grpcCaller(conn *grpc.ClientConn) caller {
+	var calls atomic.Int64
 	return func(ctx context.Context, kind callKind) {
 		method, message := "/test.Shop/"+string(kind), wrapperspb.String("order")
+		if t.distinctMethods {
+			method = fmt.Sprintf("/test.Shop%d/%s", calls.Add(1), kind)
+		}
 		if kind == malformed {
 			message.Value = "\xff" // cannot be marshalled
 		}

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -63,9 +62,6 @@ func every(period int64, f fault) fault {
 		return f(ctx, n, flush)
 	}
 }
-
-// errorReasons are the expected reasons of the scenarios in which the canary's calls fail.
-var errorReasons = []string{"gate", "worse than stable", "in the last"}
 
 var scenarios = []scenario{
 	{name: "errors", rollback: "gate", canary: every(3, failing)},
@@ -148,6 +144,8 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	if sc.before != nil {
 		sc.before(t)
 	}
+	// A failing gRPC method has its own check, which would race with the one under test.
+	t.distinctMethods = sc.rollback != ""
 	call := path(t)
 	t.sh("dona rollout start %s --canary v2 --stable v1 --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), sc.flags)
 	t.await("the first step", func(st *donav1.StatusReply) bool { return st.GetRollout().GetStepPercent() > 0 })
@@ -161,10 +159,7 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	if sc.rollback != "" {
 		want = donav1.RolloutStatus_STATE_ROLLED_BACK
 	}
-	// Each gRPC method has its own error check, which can have enough evidence before the gate.
-	byMethod := strings.HasPrefix(t.service, "grpc") && slices.Contains(errorReasons, sc.rollback) &&
-		strings.HasPrefix(got.GetReason(), "built-in routes: /test.Shop/")
-	if got.GetState() != want || !strings.Contains(got.GetReason(), sc.rollback) && !byMethod {
+	if got.GetState() != want || !strings.Contains(got.GetReason(), sc.rollback) {
 		t.Errorf("got %s, want %s with %q in the reason", got.GetState(), want, sc.rollback)
 	}
 }

@@ -183,7 +183,6 @@ func TestPluginLifecycleOnTwoHosts(t *testing.T) {
 
 	install("a")
 	began := time.Now()
-	// The host ends a call after 10 s, and on a loaded machine the plugin's first start takes longer.
 	s.retry("dona rollout start web --canary v2 --stable v1 --steps 40,50,100 --step 1h --provider q=metrics --max q=1 --query-interval q=2s --query-timeout q=1s --timeout 1m")
 	s.awaitOutput(donaB+" rollout status web", "0 <= max 1")
 	s.awaitOutput("dona store info", "missing on "+idB)

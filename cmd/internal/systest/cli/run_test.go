@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
@@ -63,7 +62,8 @@ func TestRunReportsAStartupCrashToAStalledHost(t *testing.T) {
 	impatient.WaitForOutput("no host has recorded the crash")
 
 	patient := crash("patient")
-	time.Sleep(3 * time.Second) // longer than an ordinary deregistration waits
+	// dona register starts later and makes only one attempt, so the stall outlasts such an attempt.
+	s.start("register", "dona register other --variant v1 --address %s -- sh -c 'exit 3'", s.Address()).expectExit(3)
 	host.signal(syscall.SIGCONT)
 	patient.expectExit(3)
 	s.expectFailure("dona rollout watch web --variant v1 --max-wait 1m", "it crashed at startup: the command exited: exit status 3")
