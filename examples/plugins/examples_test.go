@@ -88,7 +88,10 @@ func TestNodeExample(t *testing.T) {
 	plugintest.Run(t, plugintest.Command(filepath.Join(nodeProbe, "main.js")).With(plugintest.Config(`{"path":"/health"}`)).With(calls...))
 }
 
-func TestPythonExample(t *testing.T) {
+// pythonExample copies the Python example and generates its protocol modules. It returns
+// the plugin and a PATH whose python3 has the packages that it needs.
+func pythonExample(t *testing.T) (plugin, path string) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("long test")
 	}
@@ -104,7 +107,6 @@ func TestPythonExample(t *testing.T) {
 	if python == "" {
 		t.Skip("missing tool: python3-grpcio")
 	}
-	t.Parallel()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("python-errors")); err != nil {
 		t.Fatal(err)
@@ -115,6 +117,12 @@ func TestPythonExample(t *testing.T) {
 	if out, err := generate.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	plugintest.Run(t, plugintest.Command(filepath.Join(dir, "python-errors")).With(
-		plugintest.Env("PATH", filepath.Dir(python)), plugintest.Config(`{"min_requests":5}`)).With(calls...))
+	return filepath.Join(dir, "python-errors"), filepath.Dir(python)
+}
+
+func TestPythonExample(t *testing.T) {
+	t.Parallel()
+	plugin, path := pythonExample(t)
+	plugintest.Run(t, plugintest.Command(plugin).With(
+		plugintest.Env("PATH", path), plugintest.Config(`{"min_requests":5}`)).With(calls...))
 }

@@ -4,6 +4,7 @@ import base64
 import contextlib
 import datetime
 import os
+import select
 import signal
 import sys
 import threading
@@ -140,6 +141,18 @@ def credentials() -> tuple[grpc.ServerCredentials, str]:
     return grpc.ssl_server_credentials([pair], host, require_client_auth=True), encoded
 
 
+def signal_pipe() -> int:
+    """Returns a descriptor that becomes readable when a signal arrives.
+
+    Python runs signal handlers only in the main thread, and a signal that another thread
+    receives does not interrupt it. The main thread must wait on this descriptor too.
+    """
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    return reader
+
+
 def serve(description: pb.DescribeReply, validate: Validate, evaluate: Evaluate) -> None:
     """Runs the plugin until the host exits or stops it."""
     if sys.argv[1:] == ["--describe"]:
@@ -152,6 +165,7 @@ def serve(description: pb.DescribeReply, validate: Validate, evaluate: Evaluate)
         sys.exit("the host no longer supports plugin protocol 1: upgrade this plugin")
 
     plugin = Plugin(validate, evaluate)
+    signals = signal_pipe()
     # Service managers signal the host and its plugins together, so keep serving briefly.
     signal.signal(signal.SIGTERM, lambda *_: threading.Timer(3, plugin.exit).start())
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -162,5 +176,7 @@ def serve(description: pb.DescribeReply, validate: Validate, evaluate: Evaluate)
     server.add_secure_port("unix:" + socket, tls)
     server.start()
     print(f"1|1|unix|{socket}|grpc|{certificate}", flush=True)
-    os.read(int(os.environ["DONA_PLUGIN_LIFELINE"]), 1)  # returns when the host exits
+    lifeline = int(os.environ["DONA_PLUGIN_LIFELINE"])  # readable when the host exits
+    while lifeline not in select.select([lifeline, signals], [], [])[0]:
+        os.read(signals, 1)
     plugin.exit()
