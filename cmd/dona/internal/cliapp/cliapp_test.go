@@ -1,8 +1,14 @@
 package cliapp
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 func TestFlagHint(t *testing.T) {
@@ -21,5 +27,20 @@ func TestInputIsDecoded(t *testing.T) {
 	a := &App{Stdin: strings.NewReader("\xff\xfe{\x00\"\x00a\x00\"\x00:\x001\x00}\x00")}
 	if config, err := a.ReadPluginConfig("--strategy-config", "@-"); err != nil || config.AsMap()["a"] != 1.0 {
 		t.Errorf("%v, %v", config, err)
+	}
+}
+
+func TestTimeoutFlagIsSuggestedOnlyIfItEndedTheCall(t *testing.T) {
+	timesOut := func(context.Context, string, ...grpc.CallOption) (string, error) {
+		return "", status.Error(codes.DeadlineExceeded, "deadline exceeded")
+	}
+	for timeout, advice := range map[time.Duration]string{
+		time.Nanosecond: "increase --timeout",
+		time.Hour:       "the host's own limit",
+	} {
+		_, err := Call(&Conn{Ctx: t.Context(), Timeout: timeout}, "set flag", timesOut, "")
+		if !HasKind(err, "DEADLINE_EXCEEDED") || !strings.Contains(err.Error(), advice) {
+			t.Errorf("with --timeout %s: got %v, want %q", timeout, err, advice)
+		}
 	}
 }

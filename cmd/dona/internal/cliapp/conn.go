@@ -14,10 +14,12 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -228,6 +230,10 @@ func Call[Q, R any](c *Conn, operation string, rpc func(context.Context, Q, ...g
 	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
 	defer cancel()
 	reply, err := rpc(ctx, request)
+	// The host also enforces the caller's deadline, and may do so a moment before the caller.
+	if deadline, _ := ctx.Deadline(); status.Code(err) == codes.DeadlineExceeded && time.Until(deadline) > time.Second {
+		return reply, Failf("DEADLINE_EXCEEDED", "%s: request to %s timed out at the host's own limit; check the host's load and its store", operation, c.Target)
+	}
 	if err != nil {
 		return reply, c.RPCError(operation, err)
 	}
