@@ -31,7 +31,13 @@ func foreignListener(port, pid int) bool {
 			delete(sockets, target)
 		}
 	}
-	return len(sockets) > 0
+	// A process of the command may have closed its socket, or exited, before it was inspected.
+	for socket := range listeners(port) {
+		if sockets[socket] {
+			return true
+		}
+	}
+	return false
 }
 
 // listeners returns the sockets that listen on port, named as in /proc/PID/fd.
