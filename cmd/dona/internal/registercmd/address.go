@@ -5,6 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -47,11 +48,15 @@ func ownIP(ctx context.Context, a *cliapp.App) (string, error) {
 		return "", err
 	}
 	hosts, _ := dona.ParseTarget(target) // HostAddress has validated it
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	local := 0
 	for _, host := range hosts {
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", host) // sends nothing
+		limit := lookup
+		if _, err := netip.ParseAddrPort(host); err == nil { // it has no name to resolve
+			limit = ctx
+		}
+		conn, err := new(net.Dialer).DialContext(limit, "udp", host) // sends nothing
 		if err != nil {
 			continue
 		}
