@@ -87,6 +87,7 @@ func TestCallsStayInTheirZoneAndSurviveItsLoss(t *testing.T) {
 	s.start("proxy-a", "dona proxy --service web --listen %s --zone a", proxies["a"]).WaitForOutput("listening")
 	s.start("proxy-b", "env DONA_ZONE=b dona proxy --service web --listen %s", proxies["b"]).WaitForOutput("listening")
 	expectLocal := func() {
+		s.expectEndpoints(4, 0) // a killed endpoint that is still listed sends calls to the other zone
 		for zone := range proxies {
 			s.untilPrinted(fmt.Sprintf("100.0%% to %q", zone), "dona explain web --zone "+zone)
 		}
