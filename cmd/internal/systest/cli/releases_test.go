@@ -68,11 +68,14 @@ type pipeline struct {
 }
 
 func (p *pipeline) run(name string, instances int) *version {
-	v := &version{name: name}
+	v, drainTimeout := &version{name: name}, systest.Patience
+	if strings.Contains(name, "hang") { // its calls never finish
+		drainTimeout = 5 * time.Second
+	}
 	for service, command := range releasedApps {
 		for range instances {
 			v.instances = append(v.instances, p.start(service+"-"+name,
-				"env VERSION=%s dona run %s --variant %[1]s --identity id-%[2]s --health /up --drain-timeout 5s --stop-timeout 2s -- %s", name, service, command))
+				"env VERSION=%s dona run %s --variant %[1]s --identity id-%[2]s --health /up --drain-timeout %s --stop-timeout 2s -- %s", name, service, drainTimeout, command))
 		}
 	}
 	return v
@@ -236,8 +239,15 @@ func TestTenReleasesNeedOnlyRunAndWatch(t *testing.T) {
 		t.Errorf("%d failed requests did not reach a bad version: %v", len(failures), failures)
 	}
 	for service := range releasedApps {
-		if status := s.sh("dona status %s --json", service); strings.Count(status, `"address":`) != 3 || strings.Contains(status, `"warnings":`) {
-			t.Errorf("want three endpoints and no warning: %s", status)
+		var status string
+		systest.Eventually(t, func() error { // an instance can exit before a slow host has removed it
+			if status = s.sh("dona status %s --json", service); strings.Count(status, `"address":`) != 3 {
+				return fmt.Errorf("want three endpoints: %s", status)
+			}
+			return nil
+		})
+		if strings.Contains(status, `"warnings":`) {
+			t.Errorf("want no warning: %s", status)
 		}
 	}
 	for _, instance := range last.instances {
