@@ -99,8 +99,12 @@ func TestClusterPlugins(t *testing.T) {
 	status := func() *donav1.StatusReply { return workload.Status(t.Context(), operator, "web") }
 	systest.Until(t, "the endpoints", func() bool { return len(status().GetConfig().GetEndpoints()) == 2 })
 	rollOut := func(queries ...*donav1.AnalysisQuery) {
-		workload.StartRollout(t, operator, &donav1.StartRolloutRequest{Service: "web", CanaryVariant: "v2", StableVariant: "v1", Supersede: true,
-			Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 100, MinRequests: 1, Analysis: queries})
+		// workload.StartRollout would mistake the previous rollout for the result of a failed call.
+		workload.Retry(t, "StartRollout", func(ctx context.Context) error {
+			_, err := operator.StartRollout(ctx, &donav1.StartRolloutRequest{Service: "web", CanaryVariant: "v2", StableVariant: "v1", Supersede: true,
+				Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 100, MinRequests: 1, Analysis: queries})
+			return err
+		})
 	}
 	rollOut()
 
