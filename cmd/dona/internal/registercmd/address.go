@@ -5,7 +5,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"net/netip"
 	"strconv"
 	"time"
 
@@ -53,8 +52,8 @@ func ownIP(ctx context.Context, a *cliapp.App) (string, error) {
 	local := 0
 	for _, host := range hosts {
 		limit := lookup
-		if _, err := netip.ParseAddrPort(host); err == nil { // it has no name to resolve
-			limit = ctx
+		if name, _, _ := net.SplitHostPort(host); name == "localhost" || net.ParseIP(name) != nil {
+			limit = ctx // no DNS server is involved
 		}
 		conn, err := new(net.Dialer).DialContext(limit, "udp", host) // sends nothing
 		if err != nil {
