@@ -13,7 +13,12 @@ import (
 // foreignListener reports whether a TCP listener on port belongs to neither the process group
 // nor the descendants of pid. It returns false if it cannot inspect one of those.
 func foreignListener(port, pid int) bool {
-	sockets := listeners(port)
+	return anyForeign(func() map[string]bool { return listeners(port) }, pid)
+}
+
+// anyForeign is foreignListener for the sockets that list returns.
+func anyForeign(list func() map[string]bool, pid int) bool {
+	sockets := list()
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, dir := range processes {
 		if !belongsTo(filepath.Base(dir), strconv.Itoa(pid)) {
@@ -32,7 +37,7 @@ func foreignListener(port, pid int) bool {
 		}
 	}
 	// A process of the command may have closed its socket, or exited, before it was inspected.
-	for socket := range listeners(port) {
+	for socket := range list() {
 		if sockets[socket] {
 			return true
 		}
