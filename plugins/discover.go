@@ -44,12 +44,28 @@ func (h *Host) look() <-chan struct{} {
 	h.looked = look{at: time.Now(), done: done}
 	h.background.Go(func() {
 		defer close(done)
-		h.adopt(h.options.Catalog.List(h.ctx, h.runOnce))
+		h.applyList(h.runOnce, h.adopt)
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.looked.at = time.Now()
 	})
 	return done
+}
+
+// applyList passes the catalog's list to apply. It lists again if Sync was called meanwhile,
+// because the older list would restore a plugin that Sync removed, or drop one that it added.
+func (h *Host) applyList(run Run, apply func([]ID)) {
+	for current := false; !current; {
+		h.syncing.RLock()
+		before := h.syncs
+		h.syncing.RUnlock()
+		listed := h.options.Catalog.List(h.ctx, run)
+		h.syncing.RLock()
+		if current = h.syncs == before; current {
+			apply(listed)
+		}
+		h.syncing.RUnlock()
+	}
 }
 
 // runOnce is the Run that the catalog is given.

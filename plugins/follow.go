@@ -59,12 +59,14 @@ func (h *Host) adoptPinned() {
 	if _, versioned := h.options.Catalog.(versionedCatalog); !versioned {
 		return
 	}
-	for _, id := range h.options.Catalog.List(h.ctx, nil) {
-		if _, known := h.known(id); !known && id.Kind != KindUnknown {
-			h.add(h.fromCatalog(id))
-			h.notices.notify()
+	h.applyList(nil, func(listed []ID) {
+		for _, id := range listed {
+			if _, known := h.known(id); !known && id.Kind != KindUnknown {
+				h.add(h.fromCatalog(id))
+				h.notices.notify()
+			}
 		}
-	}
+	})
 }
 
 // followUnused records the first pin of an unused plugin. It starts the plugin when the pin

@@ -49,6 +49,9 @@ type Host struct {
 	plugins map[ID]*supervisor
 	looked  look
 
+	syncing sync.RWMutex // read-locked while a list from the catalog is applied
+	syncs   uint64       // calls of Sync; guarded by syncing
+
 	ctx    context.Context // ends when the host stops
 	cancel context.CancelFunc
 

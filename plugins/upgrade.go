@@ -174,6 +174,9 @@ func (h *Host) Try(ctx context.Context, id ID, file File, configs []Instance) er
 // Sync applies the catalog's current answer for a plugin immediately: it adds a new plugin,
 // reloads one whose file changed, and stops one that was removed.
 func (h *Host) Sync(ctx context.Context, id ID) error {
+	h.syncing.Lock()
+	h.syncs++
+	h.syncing.Unlock()
 	file, err := h.options.Catalog.Look(id)
 	s, ok := h.known(id)
 	switch {

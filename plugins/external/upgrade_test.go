@@ -170,6 +170,39 @@ func TestManagedDirectory(t *testing.T) {
 	}
 }
 
+// pausedList pauses each poll of a running host between reading the list and returning it.
+type pausedList struct {
+	*external.Dir
+	step chan struct{} // receive once to await the read, and again to let List return
+}
+
+func (c pausedList) List(ctx context.Context, run plugins.Run) []plugins.ID {
+	ids := c.Dir.List(ctx, run)
+	for i := 0; i < 2 && run == nil && ctx.Done() != nil; i++ {
+		select {
+		case c.step <- struct{}{}:
+		case <-ctx.Done():
+		}
+	}
+	return ids
+}
+
+func TestStaleListDoesNotRestoreARemovedPlugin(t *testing.T) {
+	dir := t.TempDir()
+	install(t, dir, upID.Name, "1.0.0")
+	pin(t, dir, upID.Name, "1.0.0")
+	c := pausedList{openPinned(t, dir), make(chan struct{})}
+	h := newHostOver(t, dir, nil, c)
+	<-c.step
+	must(t, c.Remove(t.Context(), upID.Name, false))
+	must(t, h.Sync(t.Context(), upID))
+	<-c.step
+	<-c.step // the next read: the host is done with the stale list
+	if err := h.Available(upID); !errors.Is(err, plugins.ErrUnknown) {
+		t.Errorf("after the removal: %v", err)
+	}
+}
+
 func TestInstallForAnotherPlatform(t *testing.T) {
 	d, file := openPinned(t, t.TempDir()), filepath.Join(t.TempDir(), "program")
 	must(t, os.WriteFile(file, []byte("\x7fELF"+strings.Repeat("\x00", 14)+"\xf3\x00"), 0o755))
