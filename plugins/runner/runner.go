@@ -237,7 +237,7 @@ func (p *Process) live(started chan<- error) {
 		p.config.Started(pid)
 	}
 	p.readers.Go(func() { p.readStdout() })
-	p.readers.Go(func() { readLines(p.stderrR, p.config.Stderr) })
+	p.readers.Go(func() { readLines(&drainReader{pipe: p.stderrR}, p.config.Stderr) })
 	started <- nil
 
 	var err error
@@ -297,10 +297,17 @@ func (p *Process) finish() {
 	case <-read:
 	case <-time.After(readersGrace):
 	}
-	_ = p.stdoutR.Close() // ends a reader that a stray child keeps waiting
-	_ = p.stderrR.Close()
+	for _, pipe := range []*os.File{p.stdoutR, p.stderrR} {
+		// The deadline ends a reader that a stray child keeps waiting. Unlike Close, it lets
+		// a reader that was delayed get the buffered output.
+		if pipe.SetReadDeadline(time.Now()) != nil {
+			_ = pipe.Close()
+		}
+	}
 	_ = p.handshakeW.Close()
 	<-read
+	_ = p.stdoutR.Close()
+	_ = p.stderrR.Close()
 	_ = p.lifeline.Close()
 	_ = p.quietW.Close()
 	close(p.done)

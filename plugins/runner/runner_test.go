@@ -110,6 +110,28 @@ func TestChildrenDoNotHideDeath(t *testing.T) {
 	}
 }
 
+func TestSlowReaderGetsTheLastWords(t *testing.T) {
+	var got []string
+	dir := t.TempDir()
+	p := runner.New(runner.Config{
+		Name: "test", Path: "/bin/sh", Args: []string{"-c", "echo first >&2; until [ -e read ]; do :; done; echo last >&2"}, Dir: dir,
+		Stderr: func(line []byte) {
+			if got = append(got, string(line)); len(got) == 1 {
+				if err := os.WriteFile(filepath.Join(dir, "read"), nil, 0o600); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Second) // a stall that outlasts readersGrace
+			}
+		},
+	}, nil)
+	if err := p.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.Wait(t.Context()); err != nil || strings.Join(got, " ") != "first last" {
+		t.Errorf("read %q, %v", got, err)
+	}
+}
+
 func TestStoppedProcessIsKilled(t *testing.T) {
 	r := start(t, "kill -STOP $$; sleep 600")
 	state := func() string {
