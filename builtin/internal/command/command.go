@@ -198,12 +198,21 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 }
 
 func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
-	var stdout, stderr capped
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, pipeGrace
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if ctx.Err() != nil {
 		return Result{}, c.timeout(ctx)
 	}
+	stdout, err := newStream()
+	if err != nil {
+		return Result{}, fmt.Errorf("cannot start command %s: %w", c.Name, err)
+	}
+	defer stdout.close()
+	stderr, err := newStream()
+	if err != nil {
+		return Result{}, fmt.Errorf("cannot start command %s: %w", c.Name, err)
+	}
+	defer stderr.close()
+	cmd.Stdout, cmd.Stderr = stdout.w, stderr.w
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return Result{}, fmt.Errorf("cannot start command %s or its interpreter: %w", c.Name, err)
 	}
@@ -216,7 +225,8 @@ func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
 		if cmd.ProcessState == nil || !cmd.ProcessState.Exited() {
 			return Result{}, fmt.Errorf("command %s: %w", c.Name, err)
 		}
-		return Result{Code: cmd.ProcessState.ExitCode(), Stdout: string(stdout), Stderr: string(stderr)}, nil
+		deadline := time.Now().Add(pipeGrace)
+		return Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.finish(deadline), Stderr: stderr.finish(deadline)}, nil
 	case <-ctx.Done(): // the exit code of a signal handler is not a result
 		signal(syscall.SIGTERM)
 		for end := time.Now().Add(termGrace); signal(0) && time.Now().Before(end); {
@@ -224,12 +234,4 @@ func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
 		}
 		return Result{}, c.timeout(ctx)
 	}
-}
-
-// capped keeps the beginning of a stream and discards the rest.
-type capped []byte
-
-func (c *capped) Write(p []byte) (int, error) {
-	*c = append(*c, p[:min(len(p), maxOutput-len(*c))]...)
-	return len(p), nil
 }

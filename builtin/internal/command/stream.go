@@ -1,0 +1,66 @@
+package command
+
+import (
+	"io"
+	"os"
+	"syscall"
+	"time"
+)
+
+// A stream collects what a command writes to w. exec.Cmd.WaitDelay is not used for this,
+// because it discards buffered output if the reader is delayed.
+type stream struct {
+	r, w   *os.File
+	text   capped
+	copied chan struct{}
+}
+
+func newStream() (*stream, error) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	s := &stream{r: r, w: w, copied: make(chan struct{})}
+	go func() {
+		defer close(s.copied)
+		_, _ = io.Copy(&s.text, r) // ends at EOF, the deadline or close
+	}()
+	return s, nil
+}
+
+// finish returns the output of a command that has exited. It waits until deadline for children
+// that keep the pipe open, and then reads what is still buffered.
+func (s *stream) finish(deadline time.Time) string {
+	_ = s.w.Close()
+	if s.r.SetReadDeadline(deadline) != nil {
+		defer time.AfterFunc(time.Until(deadline), s.close).Stop()
+		<-s.copied
+		return string(s.text)
+	}
+	<-s.copied
+	if raw, err := s.r.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // a file that supports deadlines is non-blocking
+			for buf := make([]byte, 4<<10); len(s.text) < maxOutput; {
+				n, _ := syscall.Read(int(fd), buf)
+				if n <= 0 {
+					return
+				}
+				_, _ = s.text.Write(buf[:n])
+			}
+		})
+	}
+	return string(s.text)
+}
+
+func (s *stream) close() {
+	_ = s.w.Close()
+	_ = s.r.Close()
+}
+
+// capped keeps the beginning of a stream and discards the rest.
+type capped []byte
+
+func (c *capped) Write(p []byte) (int, error) {
+	*c = append(*c, p[:min(len(p), maxOutput-len(*c))]...)
+	return len(p), nil
+}
