@@ -132,7 +132,13 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 	}
 	task := &donav1.PluginTask{Id: rand.Text(), Name: name}
 	var pin *donav1.PluginPin // as it will be
-	err := s.update(ctx, func(tx store.Tx) error {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	// A cancelled update may still commit, which would leave the trial behind until it expires.
+	begin, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishWait)
+	defer cancel()
+	err := s.update(begin, func(tx store.Tx) error {
 		old, loadErr := loadPin(tx, name)
 		all, err := tx.Scan(pinIndex, 0, 0, 0)
 		if err := cmp.Or(loadErr, err); err != nil {
