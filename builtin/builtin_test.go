@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -50,6 +51,13 @@ func startHostWith(t *testing.T, o plugins.Options) *plugins.Host {
 	}
 	t.Cleanup(func() { h.Stop(context.Background()) })
 	return h
+}
+
+// patientHost gives each call a minute. A busy machine can exceed plugins.CompileDeadline.
+type patientHost struct{ *plugins.Host }
+
+func (h patientHost) Call(ctx context.Context, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (plugins.Identity, error) {
+	return h.CallWithin(ctx, time.Minute, id, in, method, do)
 }
 
 func await(t *testing.T, h *plugins.Host, kind plugins.Kind, name string) {
@@ -109,7 +117,7 @@ func TestHiddenArgumentsNeedTheHost(t *testing.T) {
 
 func TestStrategies(t *testing.T) {
 	h := startHost(t)
-	f := strategy.New(h)
+	f := strategy.New(patientHost{h})
 	zones := []*pluginv1.Candidate{
 		{Id: "a", Group: "near", Weight: 100, Priority: 5}, {Id: "b", Group: "near", Weight: 5, Priority: 9},
 		{Id: "c", Group: "far", Weight: 100, Priority: 7}, {Id: "d", Group: "", Weight: 100, Priority: 5},

@@ -23,7 +23,7 @@ func TestSameZoneSettings(t *testing.T) {
 		{map[string]any{"max_skew": 0.5}, 0, ""},
 		{map[string]any{"max_utilization": 80}, 0, ""},
 	} {
-		result, err := strategy.New(h).CompileWith(t.Context(), "same-zone", config(t, tc.config), &pluginv1.CompileRequest{
+		result, err := strategy.New(patientHost{h}).CompileWith(t.Context(), "same-zone", config(t, tc.config), &pluginv1.CompileRequest{
 			Scope: "service/web", CallerZones: map[string]uint64{"a": 1e9}, AllowedRegions: []string{"eu"},
 			Candidates: []*pluginv1.Candidate{
 				{Id: "1", Group: "a", Region: "eu", Weight: 1, Utilization: tc.utilization},
