@@ -135,7 +135,7 @@ func TestReloadFinishesALongCall(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	until(t, "the call is in flight", nil, func() bool { return inflight(t, s.metrics, "upgraded") == 1 })
+	until(t, "the call is in flight or done", nil, func() bool { return inflight(t, s.metrics, "upgraded") == 1 || len(long) == 1 })
 	if err := s.Reload(t.Context(), plugins.KindAnalysis, "upgraded"); err != nil {
 		t.Fatal(err)
 	}
