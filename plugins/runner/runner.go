@@ -297,13 +297,10 @@ func (p *Process) finish() {
 	case <-read:
 	case <-time.After(readersGrace):
 	}
-	for _, pipe := range []*os.File{p.stdoutR, p.stderrR} {
-		// The deadline ends a reader that a stray child keeps waiting. Unlike Close, it lets
-		// a reader that was delayed get the buffered output.
-		if pipe.SetReadDeadline(time.Now()) != nil {
-			_ = pipe.Close()
-		}
-	}
+	// The deadline ends a reader that a stray child keeps waiting. Unlike Close, it lets a
+	// reader that was delayed get the buffered output. Pipes always support deadlines.
+	_ = p.stdoutR.SetReadDeadline(time.Now())
+	_ = p.stderrR.SetReadDeadline(time.Now())
 	_ = p.handshakeW.Close()
 	<-read
 	_ = p.stdoutR.Close()

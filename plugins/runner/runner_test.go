@@ -113,14 +113,15 @@ func TestChildrenDoNotHideDeath(t *testing.T) {
 func TestSlowReaderGetsTheLastWords(t *testing.T) {
 	var got []string
 	dir := t.TempDir()
-	p := runner.New(runner.Config{
+	var p *runner.Process
+	p = runner.New(runner.Config{
 		Name: "test", Path: "/bin/sh", Args: []string{"-c", "echo first >&2; until [ -e read ]; do :; done; echo last >&2"}, Dir: dir,
 		Stderr: func(line []byte) {
 			if got = append(got, string(line)); len(got) == 1 {
 				if err := os.WriteFile(filepath.Join(dir, "read"), nil, 0o600); err != nil {
 					t.Error(err)
 				}
-				time.Sleep(time.Second) // a stall that outlasts readersGrace
+				_, _ = io.Copy(io.Discard, p.Stdout()) // ends when the runner stops waiting for its readers
 			}
 		},
 	}, nil)

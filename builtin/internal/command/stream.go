@@ -32,11 +32,7 @@ func newStream() (*stream, error) {
 // that keep the pipe open, and then reads what is still buffered.
 func (s *stream) finish(deadline time.Time) string {
 	_ = s.w.Close()
-	if s.r.SetReadDeadline(deadline) != nil {
-		defer time.AfterFunc(time.Until(deadline), s.close).Stop()
-		<-s.copied
-		return string(s.text)
-	}
+	_ = s.r.SetReadDeadline(deadline) // pipes always support deadlines
 	<-s.copied
 	if raw, err := s.r.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { // a file that supports deadlines is non-blocking
