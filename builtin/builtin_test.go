@@ -53,11 +53,16 @@ func startHostWith(t *testing.T, o plugins.Options) *plugins.Host {
 	return h
 }
 
-// patientHost gives each call a minute. A busy machine can exceed plugins.CompileDeadline.
+// patientHost tries a call three times, because a busy machine sometimes misses its deadline.
 type patientHost struct{ *plugins.Host }
 
-func (h patientHost) Call(ctx context.Context, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (plugins.Identity, error) {
-	return h.CallWithin(ctx, time.Minute, id, in, method, do)
+func (h patientHost) Call(ctx context.Context, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (identity plugins.Identity, err error) {
+	for range 3 {
+		if identity, err = h.Host.Call(ctx, id, in, method, do); !errors.Is(err, plugins.ErrDeadline) {
+			break
+		}
+	}
+	return identity, err
 }
 
 func await(t *testing.T, h *plugins.Host, kind plugins.Kind, name string) {

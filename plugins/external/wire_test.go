@@ -4,6 +4,7 @@ package external_test
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -106,7 +107,7 @@ func TestFirstWireVersionWorks(t *testing.T) {
 		p, err = strategy.New(h).CompileWith(t.Context(), "strategy-first", nil, &pluginv1.CompileRequest{
 			Scope: "service/shop", Seed: 1, Candidates: []*pluginv1.Candidate{{Id: "a", Weight: 1}},
 		})
-		return err == nil || !strings.Contains(err.Error(), "in time")
+		return !errors.Is(err, plugins.ErrDeadline)
 	})
 	if err != nil || p.Plan.GetAlgorithm() != donav1.Algorithm_ALGORITHM_ROUND_ROBIN || p.RefreshAfter != 30*time.Second {
 		t.Errorf("%+v, %v", p, err)
