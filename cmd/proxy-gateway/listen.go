@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/socket"
+	"github.com/dodona-project/dodona/cmd/internal/socket"
 )
 
 // door is the address for clients. Nobody listens there until it is opened: a client

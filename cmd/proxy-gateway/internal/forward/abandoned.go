@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )

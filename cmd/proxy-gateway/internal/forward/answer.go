@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/fault"
 	"github.com/dodona-project/dodona/sdk/worker/target"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 )
 
 // client is one connection of a client. Its goroutine owns everything but what close and

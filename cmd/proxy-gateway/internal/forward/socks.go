@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/fault"
 )

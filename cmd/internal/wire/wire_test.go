@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wire"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
