@@ -362,6 +362,8 @@ const (
 	Proxy_PROTOCOL_HTTP        Proxy_Protocol = 1
 	Proxy_PROTOCOL_HTTPS       Proxy_Protocol = 2
 	Proxy_PROTOCOL_SOCKS5      Proxy_Protocol = 3
+	Proxy_PROTOCOL_SOCKS4      Proxy_Protocol = 4 // the worker resolves target names
+	Proxy_PROTOCOL_SOCKS4A     Proxy_Protocol = 5 // the proxy resolves target names
 )
 
 // Enum value maps for Proxy_Protocol.
@@ -371,12 +373,16 @@ var (
 		1: "PROTOCOL_HTTP",
 		2: "PROTOCOL_HTTPS",
 		3: "PROTOCOL_SOCKS5",
+		4: "PROTOCOL_SOCKS4",
+		5: "PROTOCOL_SOCKS4A",
 	}
 	Proxy_Protocol_value = map[string]int32{
 		"PROTOCOL_UNSPECIFIED": 0,
 		"PROTOCOL_HTTP":        1,
 		"PROTOCOL_HTTPS":       2,
 		"PROTOCOL_SOCKS5":      3,
+		"PROTOCOL_SOCKS4":      4,
+		"PROTOCOL_SOCKS4A":     5,
 	}
 )
 
@@ -753,6 +759,7 @@ type RegisterWorkerRequest struct {
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
 	MaxConnections           uint32                 `protobuf:"varint,6,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
 	Build                    string                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`
+	AcceptSocks4             bool                   `protobuf:"varint,10,opt,name=accept_socks4,json=acceptSocks4,proto3" json:"accept_socks4,omitempty"` // without it, the worker is not given SOCKS4 or SOCKS4A proxies
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -834,6 +841,13 @@ func (x *RegisterWorkerRequest) GetBuild() string {
 		return x.Build
 	}
 	return ""
+}
+
+func (x *RegisterWorkerRequest) GetAcceptSocks4() bool {
+	if x != nil {
+		return x.AcceptSocks4
+	}
+	return false
 }
 
 type RegisterWorkerResponse struct {
@@ -1861,6 +1875,7 @@ type Proxy struct {
 	Health            Health                 `protobuf:"varint,12,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"`
 	DeniedRoutings    []string               `protobuf:"bytes,13,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"` // routings whose TARGET checks failed
 	Labels            map[string]string      `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	ProtocolHint      bool                   `protobuf:"varint,20,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"` // no check has confirmed protocol yet, and a probe may try others
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1991,6 +2006,13 @@ func (x *Proxy) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *Proxy) GetProtocolHint() bool {
+	if x != nil {
+		return x.ProtocolHint
+	}
+	return false
 }
 
 type CredentialRef struct {
@@ -2836,8 +2858,9 @@ type RegisterCheckerRequest struct {
 	Levels                   []CheckLevel           `protobuf:"varint,3,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
 	MaxInFlight              uint32                 `protobuf:"varint,4,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
-	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"` // probes that this checker can run
-	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"` // problems with its plugins, which hosts report; the first 1 KiB is kept
+	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"`                                            // probes that this checker can run
+	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"`                                            // problems with its plugins, which hosts report; the first 1 KiB is kept
+	DetectsProtocol          bool                   `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"` // it supports Proxy.protocol_hint, SOCKS4 and SOCKS4A
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -2919,6 +2942,13 @@ func (x *RegisterCheckerRequest) GetAlarms() []string {
 		return x.Alarms
 	}
 	return nil
+}
+
+func (x *RegisterCheckerRequest) GetDetectsProtocol() bool {
+	if x != nil {
+		return x.DetectsProtocol
+	}
+	return false
 }
 
 type ProbePlugin struct {
@@ -3350,7 +3380,8 @@ type HealthObservation struct {
 	ErrorClass    ErrorClass               `protobuf:"varint,11,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"`
 	ObservedAt    *timestamppb.Timestamp   `protobuf:"bytes,12,opt,name=observed_at,json=observedAt,proto3" json:"observed_at,omitempty"`
 	Detail        string                   `protobuf:"bytes,13,opt,name=detail,proto3" json:"detail,omitempty"`
-	Status        uint32                   `protobuf:"varint,14,opt,name=status,proto3" json:"status,omitempty"` // HTTP status of the target, when there was one
+	Status        uint32                   `protobuf:"varint,14,opt,name=status,proto3" json:"status,omitempty"`                                         // HTTP status of the target, when there was one
+	Protocol      Proxy_Protocol           `protobuf:"varint,20,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"` // the one that succeeded, if the task had protocol_hint; unset = the hint
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3481,6 +3512,13 @@ func (x *HealthObservation) GetStatus() uint32 {
 		return x.Status
 	}
 	return 0
+}
+
+func (x *HealthObservation) GetProtocol() Proxy_Protocol {
+	if x != nil {
+		return x.Protocol
+	}
+	return Proxy_PROTOCOL_UNSPECIFIED
 }
 
 type ReportObservationsResponse struct {
@@ -4033,6 +4071,7 @@ type ImportProxiesResponse struct {
 	Refreshed     uint32                 `protobuf:"varint,2,opt,name=refreshed,proto3" json:"refreshed,omitempty"`
 	Rejected      []string               `protobuf:"bytes,3,rep,name=rejected,proto3" json:"rejected,omitempty"`                                 // "line N: reason", credentials masked; at most 1,000
 	RejectedTotal uint32                 `protobuf:"varint,4,opt,name=rejected_total,json=rejectedTotal,proto3" json:"rejected_total,omitempty"` // including lines that are not listed
+	Layout        string                 `protobuf:"bytes,5,opt,name=layout,proto3" json:"layout,omitempty"`                                     // how the list was read, such as "host:port and ignored notes"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4093,6 +4132,13 @@ func (x *ImportProxiesResponse) GetRejectedTotal() uint32 {
 		return x.RejectedTotal
 	}
 	return 0
+}
+
+func (x *ImportProxiesResponse) GetLayout() string {
+	if x != nil {
+		return x.Layout
+	}
+	return ""
 }
 
 type ListProxiesRequest struct {
@@ -5100,6 +5146,7 @@ type SourceStatus struct {
 	Rejected      uint32                 `protobuf:"varint,3,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	RejectedLines []string               `protobuf:"bytes,4,rep,name=rejected_lines,json=rejectedLines,proto3" json:"rejected_lines,omitempty"` // the first 100, as "line N: reason"
 	Problems      []string               `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty"`
+	Layout        string                 `protobuf:"bytes,6,opt,name=layout,proto3" json:"layout,omitempty"` // how the list was read, such as "host:port and ignored notes"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5169,11 +5216,18 @@ func (x *SourceStatus) GetProblems() []string {
 	return nil
 }
 
+func (x *SourceStatus) GetLayout() string {
+	if x != nil {
+		return x.Layout
+	}
+	return ""
+}
+
 var File_controlplane_v1_controlplane_proto protoreflect.FileDescriptor
 
 const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\n" +
-	"\"controlplane/v1/controlplane.proto\x12\x0fcontrolplane.v1\x1a\x12dona/v1/plan.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x02\n" +
+	"\"controlplane/v1/controlplane.proto\x12\x0fcontrolplane.v1\x1a\x12dona/v1/plan.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x02\n" +
 	"\x15RegisterWorkerRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -5183,7 +5237,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12<\n" +
 	"\x1asupported_protocol_version\x18\x05 \x01(\rR\x18supportedProtocolVersion\x12'\n" +
 	"\x0fmax_connections\x18\x06 \x01(\rR\x0emaxConnections\x12\x14\n" +
-	"\x05build\x18\a \x01(\tR\x05build\"\xea\x03\n" +
+	"\x05build\x18\a \x01(\tR\x05build\x12#\n" +
+	"\raccept_socks4\x18\n" +
+	" \x01(\bR\facceptSocks4\"\xea\x03\n" +
 	"\x16RegisterWorkerResponse\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12'\n" +
@@ -5290,7 +5346,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rMODE_FAILOVER\x10\x01\x12\x0f\n" +
-	"\vMODE_STRICT\x10\x02\"\xe5\x05\n" +
+	"\vMODE_STRICT\x10\x02\"\xb6\x06\n" +
 	"\x05Proxy\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x1a\n" +
 	"\bupstream\x18\x02 \x01(\tR\bupstream\x12;\n" +
@@ -5308,15 +5364,18 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x10assignment_epoch\x18\v \x01(\x04R\x0fassignmentEpoch\x12/\n" +
 	"\x06health\x18\f \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12'\n" +
 	"\x0fdenied_routings\x18\r \x03(\tR\x0edeniedRoutings\x12:\n" +
-	"\x06labels\x18\x0e \x03(\v2\".controlplane.v1.Proxy.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\x0e \x03(\v2\".controlplane.v1.Proxy.LabelsEntryR\x06labels\x12#\n" +
+	"\rprotocol_hint\x18\x14 \x01(\bR\fprotocolHint\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"`\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8b\x01\n" +
 	"\bProtocol\x12\x18\n" +
 	"\x14PROTOCOL_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rPROTOCOL_HTTP\x10\x01\x12\x12\n" +
 	"\x0ePROTOCOL_HTTPS\x10\x02\x12\x13\n" +
-	"\x0fPROTOCOL_SOCKS5\x10\x03\"]\n" +
+	"\x0fPROTOCOL_SOCKS5\x10\x03\x12\x13\n" +
+	"\x0fPROTOCOL_SOCKS4\x10\x04\x12\x14\n" +
+	"\x10PROTOCOL_SOCKS4A\x10\x05\"]\n" +
 	"\rCredentialRef\x12\x1d\n" +
 	"\n" +
 	"secret_ref\x18\x01 \x01(\tR\tsecretRef\x12-\n" +
@@ -5405,7 +5464,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bproxy_id\x18\x03 \x01(\tR\aproxyId\x12)\n" +
 	"\x10assignment_epoch\x18\x04 \x01(\x04R\x0fassignmentEpoch\x12)\n" +
 	"\x10snapshot_version\x18\x05 \x01(\x04R\x0fsnapshotVersion\"\x1a\n" +
-	"\x18AcknowledgeDrainResponse\"\xbd\x02\n" +
+	"\x18AcknowledgeDrainResponse\"\xe8\x02\n" +
 	"\x16RegisterCheckerRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12\x1f\n" +
@@ -5415,7 +5474,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\rmax_in_flight\x18\x04 \x01(\rR\vmaxInFlight\x12<\n" +
 	"\x1asupported_protocol_version\x18\x05 \x01(\rR\x18supportedProtocolVersion\x124\n" +
 	"\x06probes\x18\x06 \x03(\v2\x1c.controlplane.v1.ProbePluginR\x06probes\x12\x16\n" +
-	"\x06alarms\x18\a \x03(\tR\x06alarms\";\n" +
+	"\x06alarms\x18\a \x03(\tR\x06alarms\x12)\n" +
+	"\x10detects_protocol\x18\n" +
+	" \x01(\bR\x0fdetectsProtocol\";\n" +
 	"\vProbePlugin\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"h\n" +
@@ -5460,7 +5521,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x19ReportObservationsRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12F\n" +
-	"\fobservations\x18\x02 \x03(\v2\".controlplane.v1.HealthObservationR\fobservations\"\x86\x05\n" +
+	"\fobservations\x18\x02 \x03(\v2\".controlplane.v1.HealthObservationR\fobservations\"\xc3\x05\n" +
 	"\x11HealthObservation\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -5481,7 +5542,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vobserved_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"observedAt\x12\x16\n" +
 	"\x06detail\x18\r \x01(\tR\x06detail\x12\x16\n" +
-	"\x06status\x18\x0e \x01(\rR\x06status\"a\n" +
+	"\x06status\x18\x0e \x01(\rR\x06status\x12;\n" +
+	"\bprotocol\x18\x14 \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\"a\n" +
 	"\x06Result\x12\x16\n" +
 	"\x12RESULT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eRESULT_SUCCESS\x10\x01\x12\x12\n" +
@@ -5519,12 +5581,13 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14ImportProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x12\n" +
 	"\x04list\x18\x02 \x01(\tR\x04list\x12+\n" +
-	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"\x8e\x01\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"\xa6\x01\n" +
 	"\x15ImportProxiesResponse\x12\x14\n" +
 	"\x05added\x18\x01 \x01(\rR\x05added\x12\x1c\n" +
 	"\trefreshed\x18\x02 \x01(\rR\trefreshed\x12\x1a\n" +
 	"\brejected\x18\x03 \x03(\tR\brejected\x12%\n" +
-	"\x0erejected_total\x18\x04 \x01(\rR\rrejectedTotal\"\x98\x01\n" +
+	"\x0erejected_total\x18\x04 \x01(\rR\rrejectedTotal\x12\x16\n" +
+	"\x06layout\x18\x05 \x01(\tR\x06layout\"\x98\x01\n" +
 	"\x12ListProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1b\n" +
@@ -5628,13 +5691,14 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06source\x18\a \x01(\v2\x1d.controlplane.v1.SourceStatusR\x06source\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xbe\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xd6\x01\n" +
 	"\fSourceStatus\x123\n" +
 	"\aread_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06readAt\x12\x1a\n" +
 	"\baccepted\x18\x02 \x01(\rR\baccepted\x12\x1a\n" +
 	"\brejected\x18\x03 \x01(\rR\brejected\x12%\n" +
 	"\x0erejected_lines\x18\x04 \x03(\tR\rrejectedLines\x12\x1a\n" +
-	"\bproblems\x18\x05 \x03(\tR\bproblems*|\n" +
+	"\bproblems\x18\x05 \x03(\tR\bproblems\x12\x16\n" +
+	"\x06layout\x18\x06 \x01(\tR\x06layout*|\n" +
 	"\rOnUnavailable\x12\x1e\n" +
 	"\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ON_UNAVAILABLE_FAIL\x10\x01\x12\x17\n" +
@@ -5852,73 +5916,74 @@ var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
 	9,   // 55: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
 	3,   // 56: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
 	77,  // 57: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	46,  // 58: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	22,  // 59: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	79,  // 60: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	76,  // 61: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	58,  // 62: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	25,  // 63: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	10,  // 64: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	77,  // 65: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	11,  // 66: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	62,  // 67: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	77,  // 68: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	12,  // 69: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,   // 70: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	76,  // 71: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	74,  // 72: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	67,  // 73: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	25,  // 74: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	27,  // 75: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	70,  // 76: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	75,  // 77: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	71,  // 78: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	77,  // 79: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	13,  // 80: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	15,  // 81: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	28,  // 82: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	30,  // 83: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	33,  // 84: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	36,  // 85: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	38,  // 86: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	41,  // 87: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	43,  // 88: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	47,  // 89: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	49,  // 90: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	52,  // 91: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	53,  // 92: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	54,  // 93: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	56,  // 94: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	60,  // 95: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	63,  // 96: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	59,  // 97: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	65,  // 98: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	68,  // 99: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	14,  // 100: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	16,  // 101: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	29,  // 102: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	32,  // 103: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	35,  // 104: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	37,  // 105: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	40,  // 106: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	42,  // 107: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	45,  // 108: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	48,  // 109: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	50,  // 110: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	51,  // 111: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	51,  // 112: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	55,  // 113: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	57,  // 114: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	61,  // 115: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	64,  // 116: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	58,  // 117: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	66,  // 118: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	69,  // 119: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	100, // [100:120] is the sub-list for method output_type
-	80,  // [80:100] is the sub-list for method input_type
-	80,  // [80:80] is the sub-list for extension type_name
-	80,  // [80:80] is the sub-list for extension extendee
-	0,   // [0:80] is the sub-list for field type_name
+	6,   // 58: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	46,  // 59: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	22,  // 60: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	79,  // 61: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	76,  // 62: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	58,  // 63: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	25,  // 64: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	10,  // 65: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	77,  // 66: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	11,  // 67: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	62,  // 68: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	77,  // 69: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	12,  // 70: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,   // 71: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	76,  // 72: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	74,  // 73: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	67,  // 74: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	25,  // 75: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	27,  // 76: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	70,  // 77: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	75,  // 78: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	71,  // 79: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	77,  // 80: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	13,  // 81: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	15,  // 82: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	28,  // 83: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	30,  // 84: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	33,  // 85: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	36,  // 86: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	38,  // 87: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	41,  // 88: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	43,  // 89: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	47,  // 90: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	49,  // 91: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	52,  // 92: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	53,  // 93: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	54,  // 94: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	56,  // 95: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	60,  // 96: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	63,  // 97: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	59,  // 98: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	65,  // 99: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	68,  // 100: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	14,  // 101: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	16,  // 102: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	29,  // 103: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	32,  // 104: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	35,  // 105: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	37,  // 106: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	40,  // 107: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	42,  // 108: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	45,  // 109: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	48,  // 110: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	50,  // 111: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	51,  // 112: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	51,  // 113: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	55,  // 114: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	57,  // 115: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	61,  // 116: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	64,  // 117: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	58,  // 118: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	66,  // 119: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	69,  // 120: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	101, // [101:121] is the sub-list for method output_type
+	81,  // [81:101] is the sub-list for method input_type
+	81,  // [81:81] is the sub-list for extension type_name
+	81,  // [81:81] is the sub-list for extension extendee
+	0,   // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }

@@ -150,13 +150,15 @@ func (x *CheckRequest) GetLabels() map[string]string {
 }
 
 type CheckReply struct {
-	state         protoimpl.MessageState      `protogen:"open.v1"`
-	Result        v1.HealthObservation_Result `protobuf:"varint,1,opt,name=result,proto3,enum=controlplane.v1.HealthObservation_Result" json:"result,omitempty"`
-	Latency       *durationpb.Duration        `protobuf:"bytes,2,opt,name=latency,proto3" json:"latency,omitempty"`                                                          // required unless INCONCLUSIVE; the Go SDK fills it in
-	ErrorClass    v1.ErrorClass               `protobuf:"varint,3,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"` // required on FAILURE; unset on SUCCESS
-	Detail        string                      `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                                                            // one human-readable line
-	EgressIp      string                      `protobuf:"bytes,5,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`                                        // EGRESS only: the IP address that the target saw
-	Status        uint32                      `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`                                                           // HTTP status; 0 = none
+	state      protoimpl.MessageState      `protogen:"open.v1"`
+	Result     v1.HealthObservation_Result `protobuf:"varint,1,opt,name=result,proto3,enum=controlplane.v1.HealthObservation_Result" json:"result,omitempty"`
+	Latency    *durationpb.Duration        `protobuf:"bytes,2,opt,name=latency,proto3" json:"latency,omitempty"`                                                          // required unless INCONCLUSIVE; the Go SDK fills it in
+	ErrorClass v1.ErrorClass               `protobuf:"varint,3,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"` // required on FAILURE; unset on SUCCESS
+	Detail     string                      `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                                                            // one human-readable line
+	EgressIp   string                      `protobuf:"bytes,5,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`                                        // EGRESS only: the IP address that the target saw
+	Status     uint32                      `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`                                                           // HTTP status; 0 = none
+	// The protocol that succeeded, if the request had proxy.protocol_hint; unset = the hint.
+	Protocol      v1.Proxy_Protocol `protobuf:"varint,7,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +235,13 @@ func (x *CheckReply) GetStatus() uint32 {
 	return 0
 }
 
+func (x *CheckReply) GetProtocol() v1.Proxy_Protocol {
+	if x != nil {
+		return x.Protocol
+	}
+	return v1.Proxy_Protocol(0)
+}
+
 var File_plugin_v1_probe_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_probe_proto_rawDesc = "" +
@@ -256,7 +265,7 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\x06labels\x18\v \x03(\v2#.plugin.v1.CheckRequest.LabelsEntryR\x06labels\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8f\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x02\n" +
 	"\n" +
 	"CheckReply\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x123\n" +
@@ -265,7 +274,8 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"errorClass\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x1b\n" +
 	"\tegress_ip\x18\x05 \x01(\tR\begressIp\x12\x16\n" +
-	"\x06status\x18\x06 \x01(\rR\x06status2@\n" +
+	"\x06status\x18\x06 \x01(\rR\x06status\x12;\n" +
+	"\bprotocol\x18\a \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol2@\n" +
 	"\x05Probe\x127\n" +
 	"\x05Check\x12\x17.plugin.v1.CheckRequest\x1a\x15.plugin.v1.CheckReplyB\x9b\x01\n" +
 	"\rcom.plugin.v1B\n" +
@@ -295,23 +305,25 @@ var file_plugin_v1_probe_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),      // 6: google.protobuf.Duration
 	(v1.HealthObservation_Result)(0), // 7: controlplane.v1.HealthObservation.Result
 	(v1.ErrorClass)(0),               // 8: controlplane.v1.ErrorClass
+	(v1.Proxy_Protocol)(0),           // 9: controlplane.v1.Proxy.Protocol
 }
 var file_plugin_v1_probe_proto_depIdxs = []int32{
-	3, // 0: plugin.v1.CheckRequest.proxy:type_name -> controlplane.v1.Proxy
-	4, // 1: plugin.v1.CheckRequest.credential:type_name -> controlplane.v1.Credential
-	5, // 2: plugin.v1.CheckRequest.level:type_name -> controlplane.v1.CheckLevel
-	6, // 3: plugin.v1.CheckRequest.timeout:type_name -> google.protobuf.Duration
-	2, // 4: plugin.v1.CheckRequest.labels:type_name -> plugin.v1.CheckRequest.LabelsEntry
-	7, // 5: plugin.v1.CheckReply.result:type_name -> controlplane.v1.HealthObservation.Result
-	6, // 6: plugin.v1.CheckReply.latency:type_name -> google.protobuf.Duration
-	8, // 7: plugin.v1.CheckReply.error_class:type_name -> controlplane.v1.ErrorClass
-	0, // 8: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
-	1, // 9: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	3,  // 0: plugin.v1.CheckRequest.proxy:type_name -> controlplane.v1.Proxy
+	4,  // 1: plugin.v1.CheckRequest.credential:type_name -> controlplane.v1.Credential
+	5,  // 2: plugin.v1.CheckRequest.level:type_name -> controlplane.v1.CheckLevel
+	6,  // 3: plugin.v1.CheckRequest.timeout:type_name -> google.protobuf.Duration
+	2,  // 4: plugin.v1.CheckRequest.labels:type_name -> plugin.v1.CheckRequest.LabelsEntry
+	7,  // 5: plugin.v1.CheckReply.result:type_name -> controlplane.v1.HealthObservation.Result
+	6,  // 6: plugin.v1.CheckReply.latency:type_name -> google.protobuf.Duration
+	8,  // 7: plugin.v1.CheckReply.error_class:type_name -> controlplane.v1.ErrorClass
+	9,  // 8: plugin.v1.CheckReply.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	0,  // 9: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
+	1,  // 10: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
+	10, // [10:11] is the sub-list for method output_type
+	9,  // [9:10] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_probe_proto_init() }

@@ -57,6 +57,7 @@ type Check struct {
 	Lane          string        `protobuf:"bytes,23,opt,name=lane,proto3" json:"lane,omitempty"`                       // with whom it is braked; see CheckGroup
 	Capped        bool          `protobuf:"varint,24,opt,name=capped,proto3" json:"capped,omitempty"`                  // the lease is in index check-leased/<plane>/<cap>
 	Cap           string        `protobuf:"bytes,25,opt,name=cap,proto3" json:"cap,omitempty"`
+	HintOnly      bool          `protobuf:"varint,35,opt,name=hint_only,json=hintOnly,proto3" json:"hint_only,omitempty"` // the last holder could try only the hinted protocol, so its failure is inconclusive
 	Health        *CheckHealth  `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
 	Seen          *CheckSeen    `protobuf:"bytes,16,opt,name=seen,proto3" json:"seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -280,6 +281,13 @@ func (x *Check) GetCap() string {
 		return x.Cap
 	}
 	return ""
+}
+
+func (x *Check) GetHintOnly() bool {
+	if x != nil {
+		return x.HintOnly
+	}
+	return false
 }
 
 func (x *Check) GetHealth() *CheckHealth {
@@ -810,13 +818,14 @@ type Checker struct {
 	Probes    []string               `protobuf:"bytes,2,rep,name=probes,proto3" json:"probes,omitempty"`                         // that it can run; empty = all, outside none
 	DoubtedMs int64                  `protobuf:"varint,3,opt,name=doubted_ms,json=doubtedMs,proto3" json:"doubted_ms,omitempty"` // since when it fails nearly everything of several scopes
 	// Of one outside the hosts, that registered.
-	Outside       bool            `protobuf:"varint,4,opt,name=outside,proto3" json:"outside,omitempty"`
-	InstanceId    string          `protobuf:"bytes,5,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // the process; another one of the same id takes its place
-	Window        uint32          `protobuf:"varint,6,opt,name=window,proto3" json:"window,omitempty"`                          // tasks that it may hold
-	Levels        []v1.CheckLevel `protobuf:"varint,7,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
-	Alarm         string          `protobuf:"bytes,8,opt,name=alarm,proto3" json:"alarm,omitempty"` // problems with its plugins
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Outside         bool            `protobuf:"varint,4,opt,name=outside,proto3" json:"outside,omitempty"`
+	InstanceId      string          `protobuf:"bytes,5,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // the process; another one of the same id takes its place
+	Window          uint32          `protobuf:"varint,6,opt,name=window,proto3" json:"window,omitempty"`                          // tasks that it may hold
+	Levels          []v1.CheckLevel `protobuf:"varint,7,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
+	Alarm           string          `protobuf:"bytes,8,opt,name=alarm,proto3" json:"alarm,omitempty"` // problems with its plugins
+	DetectsProtocol bool            `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Checker) Reset() {
@@ -905,11 +914,18 @@ func (x *Checker) GetAlarm() string {
 	return ""
 }
 
+func (x *Checker) GetDetectsProtocol() bool {
+	if x != nil {
+		return x.DetectsProtocol
+	}
+	return false
+}
+
 var File_state_v1_check_proto protoreflect.FileDescriptor
 
 const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xfc\x06\n" +
+	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\x99\a\n" +
 	"\x05Check\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
@@ -941,7 +957,8 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\bevery_ms\x18\x16 \x01(\x03R\aeveryMs\x12\x12\n" +
 	"\x04lane\x18\x17 \x01(\tR\x04lane\x12\x16\n" +
 	"\x06capped\x18\x18 \x01(\bR\x06capped\x12\x10\n" +
-	"\x03cap\x18\x19 \x01(\tR\x03cap\x12-\n" +
+	"\x03cap\x18\x19 \x01(\tR\x03cap\x12\x1b\n" +
+	"\thint_only\x18# \x01(\bR\bhintOnly\x12-\n" +
 	"\x06health\x18\x0f \x01(\v2\x15.state.v1.CheckHealthR\x06health\x12'\n" +
 	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
@@ -995,7 +1012,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x10ejected_until_ms\x18\x06 \x01(\x03R\x0eejectedUntilMs\":\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\xf9\x01\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\"\xa4\x02\n" +
 	"\aChecker\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06probes\x18\x02 \x03(\tR\x06probes\x12\x1d\n" +
@@ -1006,7 +1023,9 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"instanceId\x12\x16\n" +
 	"\x06window\x18\x06 \x01(\rR\x06window\x123\n" +
 	"\x06levels\x18\a \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levels\x12\x14\n" +
-	"\x05alarm\x18\b \x01(\tR\x05alarmB\x94\x01\n" +
+	"\x05alarm\x18\b \x01(\tR\x05alarm\x12)\n" +
+	"\x10detects_protocol\x18\n" +
+	" \x01(\bR\x0fdetectsProtocolB\x94\x01\n" +
 	"\fcom.state.v1B\n" +
 	"CheckProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 

@@ -253,8 +253,11 @@ type ProxyState struct {
 	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                      // when its source last listed it; 0 = unknown or never
 	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                               // source reconciliation keeps it until then
 	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // from its list; they override the upstream's
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Hosts up to 0.2.0 send protocol to every worker, so it is never SOCKS4 or SOCKS4A.
+	ActualProtocol v1.Proxy_Protocol `protobuf:"varint,30,opt,name=actual_protocol,json=actualProtocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"actual_protocol,omitempty"` // overrides protocol if set
+	ProtocolHint   bool              `protobuf:"varint,31,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"`                                           // the list had no scheme, and no check has succeeded yet
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ProxyState) Reset() {
@@ -469,6 +472,20 @@ func (x *ProxyState) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *ProxyState) GetActualProtocol() v1.Proxy_Protocol {
+	if x != nil {
+		return x.ActualProtocol
+	}
+	return v1.Proxy_Protocol(0)
+}
+
+func (x *ProxyState) GetProtocolHint() bool {
+	if x != nil {
+		return x.ProtocolHint
+	}
+	return false
+}
+
 // pool/worker/<id>: a worker and its session. Index pool/workers, score 0: the ids.
 // It stays after the session's end as long as the worker owns or holds a proxy.
 type WorkerState struct {
@@ -482,6 +499,7 @@ type WorkerState struct {
 	RegisteredMs    int64                  `protobuf:"varint,7,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
 	ProtocolVersion uint32                 `protobuf:"varint,8,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	DeadMs          int64                  `protobuf:"varint,9,opt,name=dead_ms,json=deadMs,proto3" json:"dead_ms,omitempty"` // how long after its last sign it has closed everything, by what it was told
+	AcceptSocks4    bool                   `protobuf:"varint,10,opt,name=accept_socks4,json=acceptSocks4,proto3" json:"accept_socks4,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -577,6 +595,13 @@ func (x *WorkerState) GetDeadMs() int64 {
 		return x.DeadMs
 	}
 	return 0
+}
+
+func (x *WorkerState) GetAcceptSocks4() bool {
+	if x != nil {
+		return x.AcceptSocks4
+	}
+	return false
 }
 
 // pool/issued/<worker>: the snapshots that a session was sent, and what it said to
@@ -1564,7 +1589,7 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\bstrategy\x18\x03 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\"4\n" +
 	"\tPoolEpoch\x12'\n" +
-	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xe7\a\n" +
+	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xd6\b\n" +
 	"\n" +
 	"ProxyState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -1598,10 +1623,12 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\rextraction_id\x18\x17 \x01(\tR\fextractionId\x12\x1b\n" +
 	"\tlisted_ms\x18\x18 \x01(\x03R\blistedMs\x12*\n" +
 	"\x11imported_until_ms\x18\x19 \x01(\x03R\x0fimportedUntilMs\x128\n" +
-	"\x06labels\x18\x1a \x03(\v2 .state.v1.ProxyState.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\x1a \x03(\v2 .state.v1.ProxyState.LabelsEntryR\x06labels\x12H\n" +
+	"\x0factual_protocol\x18\x1e \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\x0eactualProtocol\x12#\n" +
+	"\rprotocol_hint\x18\x1f \x01(\bR\fprotocolHint\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\x02\n" +
 	"\vWorkerState\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -1613,7 +1640,9 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"session_id\x18\x06 \x01(\tR\tsessionId\x12#\n" +
 	"\rregistered_ms\x18\a \x01(\x03R\fregisteredMs\x12)\n" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12\x17\n" +
-	"\adead_ms\x18\t \x01(\x03R\x06deadMs\"\xc4\x02\n" +
+	"\adead_ms\x18\t \x01(\x03R\x06deadMs\x12#\n" +
+	"\raccept_socks4\x18\n" +
+	" \x01(\bR\facceptSocks4\"\xc4\x02\n" +
 	"\x0fWorkerSnapshots\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x1b\n" +
@@ -1753,22 +1782,23 @@ var file_state_v1_pool_proto_depIdxs = []int32{
 	25, // 5: state.v1.ProxyState.state:type_name -> controlplane.v1.ProxyStatus.State
 	26, // 6: state.v1.ProxyState.drained:type_name -> controlplane.v1.DrainTicket.State
 	20, // 7: state.v1.ProxyState.labels:type_name -> state.v1.ProxyState.LabelsEntry
-	6,  // 8: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
-	6,  // 9: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
-	27, // 10: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
-	11, // 11: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
-	6,  // 12: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
-	13, // 13: state.v1.Shortfall.wants:type_name -> state.v1.Want
-	24, // 14: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	21, // 15: state.v1.Want.labels:type_name -> state.v1.Want.LabelsEntry
-	15, // 16: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
-	28, // 17: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
-	1,  // 18: state.v1.PoolConfig.RoutingsEntry.value:type_name -> state.v1.RoutingSwitch
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	24, // 8: state.v1.ProxyState.actual_protocol:type_name -> controlplane.v1.Proxy.Protocol
+	6,  // 9: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
+	6,  // 10: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
+	27, // 11: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
+	11, // 12: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
+	6,  // 13: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
+	13, // 14: state.v1.Shortfall.wants:type_name -> state.v1.Want
+	24, // 15: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	21, // 16: state.v1.Want.labels:type_name -> state.v1.Want.LabelsEntry
+	15, // 17: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
+	28, // 18: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
+	1,  // 19: state.v1.PoolConfig.RoutingsEntry.value:type_name -> state.v1.RoutingSwitch
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_pool_proto_init() }
