@@ -1,8 +1,5 @@
-// Package socket provides TCP connections driven by the gateway's own epoll loops. Unlike
-// package net, it remembers that a socket is drained, which saves a failing read per message,
-// and it can call a function when data arrives, so that an idle tunnel needs no goroutine. On
-// systems other than Linux, its constructors return those of package net. proxy-gateway and
-// package forward call it.
+//go:build unix
+
 package socket
 
 import (
@@ -29,6 +26,7 @@ type Conn struct {
 
 	parked  atomic.Bool
 	handler func()
+	hangup  atomic.Pointer[func()]
 
 	in, out waiter
 	remote  netip.AddrPort

@@ -135,6 +135,9 @@ func poll(fd uintptr) bool {
 func (c *Conn) dispatch(events uint32) {
 	if events&unsureEvents != 0 {
 		c.unsure.Store(true) // before readable, so that a reader that sees one sees both
+		if notify := c.hangup.Load(); notify != nil {
+			(*notify)()
+		}
 	}
 	if events&(unix.EPOLLOUT|unsureEvents) != 0 {
 		c.out.signal()
@@ -146,5 +149,23 @@ func (c *Conn) dispatch(events uint32) {
 		c.handler()
 	} else {
 		c.in.signal()
+	}
+}
+
+// OnHangup sets a function that is called whenever HungUp may have become true. It runs on an
+// event loop and must not block.
+func (c *Conn) OnHangup(notify func()) { c.hangup.Store(&notify) }
+
+// HungUp reports whether the peer has stopped sending, even if data remains to be read.
+func (c *Conn) HungUp() bool {
+	if !c.unsure.Load() || !c.acquire() {
+		return c.closed.Load()
+	}
+	defer c.mu.RUnlock()
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(c.fd), Events: unix.POLLRDHUP}}, 0)
+		if err != unix.EINTR { //nolint:errorlint // an Errno
+			return n > 0
+		}
 	}
 }

@@ -4,10 +4,8 @@ package socket
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
-	"syscall"
 	"time"
 )
 
@@ -21,10 +19,3 @@ func Adopt(conn net.Conn) net.Conn { return conn }
 func Dial(ctx context.Context, to netip.AddrPort, deadline time.Time) (net.Conn, error) {
 	return (&net.Dialer{Deadline: deadline, KeepAlive: -1}).DialContext(ctx, "tcp", to.String())
 }
-
-// Splice requires Linux.
-func Splice(_, _ *Conn, _ int) (n int, writing bool, err error) {
-	return 0, false, errors.ErrUnsupported
-}
-
-func release(fd int) { _ = syscall.Close(fd) }

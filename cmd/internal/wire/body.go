@@ -66,8 +66,8 @@ func (w *Writer) room() int {
 	return bufferSize - len(w.buf)
 }
 
-// take gathers p, and writes when that is too much to gather.
-func (w *Writer) take(p []byte) error {
+// Put buffers p, and writes when the buffer is full.
+func (w *Writer) Put(p []byte) error {
 	for len(p) > w.room() {
 		if len(w.buf) == 0 {
 			if _, err := w.dst.Write(p); err != nil {
@@ -155,7 +155,7 @@ func copySized(w *Writer, r *Reader, left int64) error {
 		}
 		p := r.Buffered()
 		p = p[:min(int64(len(p)), left)]
-		if err := w.take(p); err != nil {
+		if err := w.Put(p); err != nil {
 			return err
 		}
 		r.Discard(len(p))
@@ -199,7 +199,7 @@ func copyToEnd(w *Writer, r *Reader) error {
 			return err
 		}
 		p := r.Buffered()
-		if err := w.take(p); err != nil {
+		if err := w.Put(p); err != nil {
 			return err
 		}
 		r.Discard(len(p))
@@ -306,23 +306,28 @@ func tooLong(longest int) error {
 	return &Broken{Err: malformed("line in chunked body exceeds %d bytes", longest)}
 }
 
-// copyTrailers copies what follows the last chunk. Trailers that would frame, route or
-// authenticate a message do not go on: they come too late to be judged.
+// copyTrailers copies what follows the last chunk.
 func copyTrailers(w *Writer, r *Reader, plain bool) error {
-	end := func(to []byte) []byte { return append(to, "0\r\n"...) }
-	if !plain {
-		w.Append(end)
+	if plain {
+		return readTrailers(w, r, func(field) {})
 	}
+	w.Append(func(to []byte) []byte { return append(to, "0\r\n"...) })
+	err := readTrailers(w, r, func(f field) {
+		w.Append(func(to []byte) []byte { return appendField(to, &f) })
+	})
+	if err == nil {
+		w.Append(func(to []byte) []byte { return append(to, "\r\n"...) })
+	}
+	return err
+}
+
+// readTrailers calls keep for each trailer, except those that would frame, route or
+// authenticate a message, which arrive too late to be validated.
+func readTrailers(w *Writer, r *Reader, keep func(field)) error {
 	for sum := 0; ; {
 		line, err := nextLine(w, r, maxTrailers)
-		if err != nil {
+		if err != nil || len(line) == 0 {
 			return err
-		}
-		if len(line) == 0 {
-			if !plain {
-				w.Append(func(to []byte) []byte { return append(to, "\r\n"...) })
-			}
-			return nil
 		}
 		if sum += len(line) + 2; sum > maxTrailers {
 			return &Broken{Err: malformed("trailers exceed %d bytes", maxTrailers)}
@@ -336,8 +341,8 @@ func copyTrailers(w *Writer, r *Reader, plain bool) error {
 		if err != nil {
 			return &Broken{Err: err}
 		}
-		if !plain && f.kind == ordinary && !bytes.EqualFold(f.name, []byte("authorization")) && !bytes.EqualFold(f.name, []byte("trailer")) {
-			w.Append(func(to []byte) []byte { return appendField(to, &f) })
+		if f.kind == ordinary && !bytes.EqualFold(f.name, []byte("authorization")) && !bytes.EqualFold(f.name, []byte("trailer")) {
+			keep(f)
 		}
 	}
 }

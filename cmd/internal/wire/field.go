@@ -187,8 +187,9 @@ func elements(list []byte, do func([]byte)) {
 
 // head is what requests and responses have in common.
 type head struct {
-	Minor  int   // of HTTP/1.minor
-	Length int64 // of the body; Chunked and UntilClose are less than 0
+	Minor  int    // of HTTP/1.minor
+	Length int64  // of the body; Chunked and UntilClose are less than 0
+	text   []byte // what fields point into; not set for a Request
 	fields []field
 	named  [][]byte // what Connection names, and so is for us alone
 	close  bool

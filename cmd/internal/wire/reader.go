@@ -1,5 +1,6 @@
-// Package wire reads and writes HTTP/1.1 messages for package forward. To prevent request
-// smuggling, it parses heads strictly and reframes bodies as it streams them.
+// Package wire reads and writes HTTP/1.1 messages for the gateway's package forward and for
+// dona proxy. To prevent request smuggling, it parses heads strictly and reframes bodies as it
+// streams them.
 //
 // Lines must end in CRLF and contain no folding, space before a colon or control character. A
 // message may have one Content-Length or one chunked Transfer-Encoding, never both. A
@@ -74,11 +75,29 @@ func (b *Reader) Await() error {
 	return b.fill()
 }
 
+// Read returns buffered bytes, or else reads from the connection.
+func (b *Reader) Read(p []byte) (int, error) {
+	if b.r == b.w && len(p) >= bufferSize {
+		return b.src.Read(p)
+	}
+	if err := b.Await(); err != nil {
+		return 0, err
+	}
+	n := copy(p, b.Buffered())
+	b.r += n
+	return n, nil
+}
+
 // fill reads once, and makes room before: by moving what there is to the front, and
 // by a larger buffer when that is full.
 func (b *Reader) fill() error {
 	switch {
 	case b.buf == nil:
+		if src, ok := b.src.(interface{ AwaitReadable() error }); ok { // wait without a buffer
+			if err := src.AwaitReadable(); err != nil {
+				return err
+			}
+		}
 		b.buf = readerBuffers.Get().(*[bufferSize]byte)[:]
 	case b.r == b.w:
 		b.r, b.w = 0, 0

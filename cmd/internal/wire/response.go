@@ -29,7 +29,7 @@ func (b *Reader) ReadResponse(p *Response, method string) error {
 
 func (p *Response) parse(text []byte, method string) error {
 	fields := p.fields[:0]
-	*p = Response{head: head{fields: fields, named: p.named[:0]}}
+	*p = Response{head: head{text: text, fields: fields, named: p.named[:0]}}
 	end := 0
 	for text[end] != '\r' {
 		end++ // there is one: head has looked
