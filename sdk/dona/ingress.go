@@ -42,9 +42,12 @@ type IngressConfig struct {
 	Rewrite func(*httputil.ProxyRequest)
 	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
 	Timeout time.Duration
-	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s.
-	// If an endpoint closes them first, a request sent at that moment can fail.
+	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s,
+	// negative = no reuse.
 	IdleTimeout time.Duration
+	// Plaintext, if set, replaces net/http for HTTP/1.1 without TLS. It returns a transport
+	// that closes connections after idleTimeout, or after each response if that is 0.
+	Plaintext func(idleTimeout time.Duration) http.RoundTripper
 	// Failure classifies responses, as in TransportConfig.
 	Failure func(*http.Response) bool
 }

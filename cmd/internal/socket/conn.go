@@ -102,6 +102,9 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
+// Drained is Quiet without the system call, so it misses data that is just arriving.
+func (c *Conn) Drained() bool { return !c.readable.Load() && !c.closed.Load() }
+
 // Quiet asks the kernel whether c is open and has nothing to read.
 func (c *Conn) Quiet() bool {
 	if !c.acquire() {
