@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -18,7 +19,10 @@ import (
 	"k8s.io/client-go/util/keyutil"
 )
 
-const apiURL = "https://127.0.0.1:6443"
+const (
+	apiURL       = "https://127.0.0.1:6443"
+	apiServiceIP = "198.51.100.1"
+)
 
 // A cluster is a Kubernetes control plane with one node and no kubelet.
 type cluster struct {
@@ -27,13 +31,25 @@ type cluster struct {
 	ca                 string
 	apiServer, manager process
 	lastIP             netip.Addr
+
+	apiFlags, managerFlags string // additions to the command lines
 }
 
 func newCluster(s *sandbox) *cluster {
 	// Kubernetes rejects loopback pod IPs, so this namespace's lo gets another range.
 	s.run("ip link set lo up")
 	s.run("ip address replace 198.18.0.1/16 dev lo")
-	chain, key, err := cert.GenerateSelfSignedCertKey("127.0.0.1", nil, nil)
+	c := startControlPlane(s, "--bind-address 127.0.0.1 --advertise-address 127.0.0.1 --endpoint-reconciler-type none", "")
+	c.create("nodes", "metadata: {name: node, labels: {topology.kubernetes.io/region: eu, topology.kubernetes.io/zone: eu-a}}")
+	for _, namespace := range []string{"shop", "other"} {
+		c.create("namespaces", "metadata: {name: "+namespace+"}")
+		c.create("namespaces/"+namespace+"/serviceaccounts", "metadata: {name: checkout}")
+	}
+	return c
+}
+
+func startControlPlane(s *sandbox, apiFlags, managerFlags string) *cluster {
+	chain, key, err := cert.GenerateSelfSignedCertKey("127.0.0.1", []net.IP{net.ParseIP(apiServiceIP)}, nil)
 	s.check(err)
 	signingKey, err := keyutil.MakeEllipticPrivateKeyPEM()
 	s.check(err)
@@ -49,34 +65,29 @@ users: [{name: test, user: {token: admin}}]`)
 
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(chain)
-	c := &cluster{sandbox: s, ca: string(chain), lastIP: netip.MustParseAddr("198.18.1.0")}
+	c := &cluster{sandbox: s, ca: string(chain), lastIP: netip.MustParseAddr("198.18.1.0"), apiFlags: apiFlags, managerFlags: managerFlags}
 	c.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}, Timeout: patience}
 	s.start("etcd", strings.Fields(`etcd --data-dir etcd --unsafe-no-fsync --listen-peer-urls http://127.0.0.1:2380
 		--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379`)...)
 	c.awaitOK("http://127.0.0.1:2379/health")
 	c.startAPIServer()
 	c.startManager()
-	c.create("nodes", "metadata: {name: node, labels: {topology.kubernetes.io/region: eu, topology.kubernetes.io/zone: eu-a}}")
 	c.create("namespaces", "metadata: {name: dodona, labels: {pod-security.kubernetes.io/enforce: restricted}}")
-	for _, namespace := range []string{"shop", "other"} {
-		c.create("namespaces", "metadata: {name: "+namespace+"}")
-		c.create("namespaces/"+namespace+"/serviceaccounts", "metadata: {name: checkout}")
-	}
 	return c
 }
 
 func (c *cluster) startAPIServer() {
 	c.apiServer = c.start("kube-apiserver", strings.Fields(`kube-apiserver --etcd-servers http://127.0.0.1:2379
-		--tls-cert-file api.crt --tls-private-key-file api.key --bind-address 127.0.0.1 --advertise-address 127.0.0.1
-		--endpoint-reconciler-type none --token-auth-file tokens.csv --authorization-mode RBAC
+		--tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens.csv --authorization-mode RBAC
+		--feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true
 		--service-account-key-file sa.key --service-account-signing-key-file sa.key
-		--service-cluster-ip-range 198.51.100.0/24 --service-account-issuer `+apiURL)...)
+		--service-cluster-ip-range 198.51.100.0/24 --service-account-issuer `+apiURL+" "+c.apiFlags)...)
 	c.awaitOK(apiURL + "/readyz")
 }
 
 func (c *cluster) startManager() {
 	c.manager = c.start("kube-controller-manager", strings.Fields(`kube-controller-manager --kubeconfig kubeconfig
-		--secure-port 0 --leader-elect=false --controllers endpointslice,deployment,replicaset,statefulset`)...)
+		--secure-port 0 --leader-elect=false --controllers endpointslice,deployment,replicaset,statefulset `+c.managerFlags)...)
 }
 
 func (c *cluster) awaitOK(url string) {

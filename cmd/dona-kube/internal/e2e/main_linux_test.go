@@ -27,13 +27,16 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if programs == "" {
+	rerun := rerunIsolated
+	if *dist != "" {
+		rerun = rerunAsNode
+	} else if programs == "" {
 		skipReason = missingPrerequisite()
 	}
 	if programs != "" || skipReason != "" {
 		os.Exit(m.Run())
 	}
-	if err := rerunIsolated(); err != nil {
+	if err := rerun(); err != nil {
 		fmt.Println(err)
 		os.Exit(1)
 	}
