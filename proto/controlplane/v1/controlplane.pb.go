@@ -5055,8 +5055,12 @@ type UpstreamAvailability struct {
 	Brake            bool                   `protobuf:"varint,5,opt,name=brake,proto3" json:"brake,omitempty"` // mass-failure protection is active
 	Shared           bool                   `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
 	Source           *SourceStatus          `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"` // absent if the upstream is disabled
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// By routing with check targets, the AVAILABLE proxies that it does not use because they
+	// have not passed those checks.
+	Excluded      map[string]uint32 `protobuf:"bytes,8,rep,name=excluded,proto3" json:"excluded,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Alarms        []string          `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"` // problems with the health checks, as seen by the responding host
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpstreamAvailability) Reset() {
@@ -5134,6 +5138,20 @@ func (x *UpstreamAvailability) GetShared() bool {
 func (x *UpstreamAvailability) GetSource() *SourceStatus {
 	if x != nil {
 		return x.Source
+	}
+	return nil
+}
+
+func (x *UpstreamAvailability) GetExcluded() map[string]uint32 {
+	if x != nil {
+		return x.Excluded
+	}
+	return nil
+}
+
+func (x *UpstreamAvailability) GetAlarms() []string {
+	if x != nil {
+		return x.Alarms
 	}
 	return nil
 }
@@ -5680,7 +5698,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"credential\"\x18\n" +
 	"\x16GetAvailabilityRequest\"^\n" +
 	"\x17GetAvailabilityResponse\x12C\n" +
-	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xe9\x02\n" +
+	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\x8f\x04\n" +
 	"\x14UpstreamAvailability\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12M\n" +
 	"\bby_state\x18\x02 \x03(\v22.controlplane.v1.UpstreamAvailability.ByStateEntryR\abyState\x12+\n" +
@@ -5688,8 +5706,13 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\aenabled\x18\x04 \x01(\bR\aenabled\x12\x14\n" +
 	"\x05brake\x18\x05 \x01(\bR\x05brake\x12\x16\n" +
 	"\x06shared\x18\x06 \x01(\bR\x06shared\x125\n" +
-	"\x06source\x18\a \x01(\v2\x1d.controlplane.v1.SourceStatusR\x06source\x1a:\n" +
+	"\x06source\x18\a \x01(\v2\x1d.controlplane.v1.SourceStatusR\x06source\x12O\n" +
+	"\bexcluded\x18\b \x03(\v23.controlplane.v1.UpstreamAvailability.ExcludedEntryR\bexcluded\x12\x16\n" +
+	"\x06alarms\x18\t \x03(\tR\x06alarms\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
+	"\rExcludedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xd6\x01\n" +
 	"\fSourceStatus\x123\n" +
@@ -5774,7 +5797,7 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 }
 
 var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -5852,27 +5875,28 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	nil,                                 // 73: controlplane.v1.CheckTask.LabelsEntry
 	nil,                                 // 74: controlplane.v1.ExtractRequest.LabelsEntry
 	nil,                                 // 75: controlplane.v1.UpstreamAvailability.ByStateEntry
-	(*durationpb.Duration)(nil),         // 76: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 77: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 78: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 79: google.protobuf.Struct
+	nil,                                 // 76: controlplane.v1.UpstreamAvailability.ExcludedEntry
+	(*durationpb.Duration)(nil),         // 77: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 78: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 79: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 80: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	76,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	76,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	76,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	76,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	77,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	77,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	77,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	77,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
 	17,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
 	19,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	77,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	77,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	78,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	78,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
 	20,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
 	25,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
 	27,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
 	18,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	76,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	77,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	77,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	77,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	78,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	78,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
 	20,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
 	25,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
 	27,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
@@ -5880,22 +5904,22 @@ var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
 	18,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
 	21,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
 	22,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	78,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	79,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	76,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	77,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
 	23,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
 	24,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	76,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	77,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
 	5,   // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	76,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	76,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	77,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	77,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
 	6,   // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	77,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	77,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	78,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	78,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
 	2,   // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
 	72,  // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	77,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	78,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
 	31,  // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
 	34,  // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
 	8,   // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
@@ -5907,30 +5931,30 @@ var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
 	4,   // 46: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
 	25,  // 47: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
 	27,  // 48: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	77,  // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	76,  // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	79,  // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	78,  // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	77,  // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	80,  // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
 	73,  // 52: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
 	44,  // 53: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
 	4,   // 54: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
 	9,   // 55: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
 	3,   // 56: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	77,  // 57: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	78,  // 57: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
 	6,   // 58: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
 	46,  // 59: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
 	22,  // 60: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	79,  // 61: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	76,  // 62: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	80,  // 61: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	77,  // 62: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
 	58,  // 63: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
 	25,  // 64: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
 	10,  // 65: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	77,  // 66: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	78,  // 66: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
 	11,  // 67: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
 	62,  // 68: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	77,  // 69: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	78,  // 69: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
 	12,  // 70: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
 	6,   // 71: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	76,  // 72: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	77,  // 72: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
 	74,  // 73: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
 	67,  // 74: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
 	25,  // 75: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
@@ -5938,52 +5962,53 @@ var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
 	70,  // 77: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
 	75,  // 78: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
 	71,  // 79: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	77,  // 80: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	13,  // 81: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	15,  // 82: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	28,  // 83: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	30,  // 84: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	33,  // 85: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	36,  // 86: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	38,  // 87: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	41,  // 88: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	43,  // 89: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	47,  // 90: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	49,  // 91: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	52,  // 92: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	53,  // 93: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	54,  // 94: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	56,  // 95: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	60,  // 96: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	63,  // 97: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	59,  // 98: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	65,  // 99: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	68,  // 100: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	14,  // 101: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	16,  // 102: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	29,  // 103: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	32,  // 104: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	35,  // 105: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	37,  // 106: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	40,  // 107: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	42,  // 108: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	45,  // 109: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	48,  // 110: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	50,  // 111: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	51,  // 112: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	51,  // 113: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	55,  // 114: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	57,  // 115: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	61,  // 116: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	64,  // 117: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	58,  // 118: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	66,  // 119: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	69,  // 120: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	101, // [101:121] is the sub-list for method output_type
-	81,  // [81:101] is the sub-list for method input_type
-	81,  // [81:81] is the sub-list for extension type_name
-	81,  // [81:81] is the sub-list for extension extendee
-	0,   // [0:81] is the sub-list for field type_name
+	76,  // 80: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
+	78,  // 81: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	13,  // 82: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	15,  // 83: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	28,  // 84: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	30,  // 85: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	33,  // 86: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	36,  // 87: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	38,  // 88: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	41,  // 89: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	43,  // 90: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	47,  // 91: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	49,  // 92: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	52,  // 93: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	53,  // 94: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	54,  // 95: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	56,  // 96: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	60,  // 97: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	63,  // 98: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	59,  // 99: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	65,  // 100: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	68,  // 101: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	14,  // 102: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	16,  // 103: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	29,  // 104: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	32,  // 105: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	35,  // 106: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	37,  // 107: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	40,  // 108: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	42,  // 109: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	45,  // 110: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	48,  // 111: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	50,  // 112: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	51,  // 113: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	51,  // 114: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	55,  // 115: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	57,  // 116: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	61,  // 117: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	64,  // 118: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	58,  // 119: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	66,  // 120: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	69,  // 121: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	102, // [102:122] is the sub-list for method output_type
+	82,  // [82:102] is the sub-list for method input_type
+	82,  // [82:82] is the sub-list for extension type_name
+	82,  // [82:82] is the sub-list for extension extendee
+	0,   // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -6001,7 +6026,7 @@ func file_controlplane_v1_controlplane_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   63,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

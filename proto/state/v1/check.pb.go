@@ -306,17 +306,18 @@ func (x *Check) GetSeen() *CheckSeen {
 
 // What a target's observations come to.
 type CheckHealth struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Health        v1.Health              `protobuf:"varint,1,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"` // UNSPECIFIED = not checked yet
-	Failures      uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`                         // in a row
-	Successes     uint32                 `protobuf:"varint,3,opt,name=successes,proto3" json:"successes,omitempty"`                       // in a row
-	FailingMs     int64                  `protobuf:"varint,4,opt,name=failing_ms,json=failingMs,proto3" json:"failing_ms,omitempty"`      // first failure of the run; 0 = not failing
-	By            []string               `protobuf:"bytes,5,rep,name=by,proto3" json:"by,omitempty"`                                      // checkers that saw the run's failures, at most 2
-	IssuedMs      int64                  `protobuf:"varint,6,opt,name=issued_ms,json=issuedMs,proto3" json:"issued_ms,omitempty"`         // issue time of the newest observation that counted
-	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"`                                   // left its scope
-	OutMs         int64                  `protobuf:"varint,8,opt,name=out_ms,json=outMs,proto3" json:"out_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Health          v1.Health              `protobuf:"varint,1,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"` // UNSPECIFIED = not checked yet
+	Failures        uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`                         // in a row
+	Successes       uint32                 `protobuf:"varint,3,opt,name=successes,proto3" json:"successes,omitempty"`                       // in a row
+	FailingMs       int64                  `protobuf:"varint,4,opt,name=failing_ms,json=failingMs,proto3" json:"failing_ms,omitempty"`      // first failure of the run; 0 = not failing
+	By              []string               `protobuf:"bytes,5,rep,name=by,proto3" json:"by,omitempty"`                                      // checkers that saw the run's failures, at most 2
+	IssuedMs        int64                  `protobuf:"varint,6,opt,name=issued_ms,json=issuedMs,proto3" json:"issued_ms,omitempty"`         // issue time of the newest observation that counted
+	Out             bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"`                                   // left its scope
+	OutMs           int64                  `protobuf:"varint,8,opt,name=out_ms,json=outMs,proto3" json:"out_ms,omitempty"`
+	PassedElsewhere bool                   `protobuf:"varint,9,opt,name=passed_elsewhere,json=passedElsewhere,proto3" json:"passed_elsewhere,omitempty"` // another proxy reached the URL during this run of failures
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CheckHealth) Reset() {
@@ -403,6 +404,13 @@ func (x *CheckHealth) GetOutMs() int64 {
 		return x.OutMs
 	}
 	return 0
+}
+
+func (x *CheckHealth) GetPassedElsewhere() bool {
+	if x != nil {
+		return x.PassedElsewhere
+	}
+	return false
 }
 
 // The newest observation, conclusive or not, for people.
@@ -576,6 +584,7 @@ type CheckLane struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Targets       uint32                 `protobuf:"varint,1,opt,name=targets,proto3" json:"targets,omitempty"`
 	BrakedMs      int64                  `protobuf:"varint,2,opt,name=braked_ms,json=brakedMs,proto3" json:"braked_ms,omitempty"` // since when more than half fail; 0 = they do not
+	PassedMs      int64                  `protobuf:"varint,3,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"` // issue time of a recent URL check that passed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -620,6 +629,13 @@ func (x *CheckLane) GetTargets() uint32 {
 func (x *CheckLane) GetBrakedMs() int64 {
 	if x != nil {
 		return x.BrakedMs
+	}
+	return 0
+}
+
+func (x *CheckLane) GetPassedMs() int64 {
+	if x != nil {
+		return x.PassedMs
 	}
 	return 0
 }
@@ -681,6 +697,8 @@ type ProxyHealth struct {
 	CheckedMs      int64           `protobuf:"varint,4,opt,name=checked_ms,json=checkedMs,proto3" json:"checked_ms,omitempty"`
 	LastError      string          `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`                   // of the newest check that failed; empty once all is well
 	EjectedUntilMs int64           `protobuf:"varint,6,opt,name=ejected_until_ms,json=ejectedUntilMs,proto3" json:"ejected_until_ms,omitempty"` // it failed real traffic; checks cannot restore it before then
+	Unadmitted     bool            `protobuf:"varint,7,opt,name=unadmitted,proto3" json:"unadmitted,omitempty"`                                 // it has never been AVAILABLE
+	NoHandshake    bool            `protobuf:"varint,8,opt,name=no_handshake,json=noHandshake,proto3" json:"no_handshake,omitempty"`            // it has never passed BASIC, so TARGET checks determine its state
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -757,10 +775,26 @@ func (x *ProxyHealth) GetEjectedUntilMs() int64 {
 	return 0
 }
 
+func (x *ProxyHealth) GetUnadmitted() bool {
+	if x != nil {
+		return x.Unadmitted
+	}
+	return false
+}
+
+func (x *ProxyHealth) GetNoHandshake() bool {
+	if x != nil {
+		return x.NoHandshake
+	}
+	return false
+}
+
 type DeniedTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Routing       string                 `protobuf:"bytes,1,opt,name=routing,proto3" json:"routing,omitempty"`
 	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	Pending       bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"` // the proxy has never passed this check; one success is enough
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`    // the failure that excluded it; empty before the first check
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -805,6 +839,20 @@ func (x *DeniedTarget) GetRouting() string {
 func (x *DeniedTarget) GetUrl() string {
 	if x != nil {
 		return x.Url
+	}
+	return ""
+}
+
+func (x *DeniedTarget) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
+}
+
+func (x *DeniedTarget) GetReason() string {
+	if x != nil {
+		return x.Reason
 	}
 	return ""
 }
@@ -963,7 +1011,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xed\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x02\n" +
 	"\vCheckHealth\x12/\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12\x1c\n" +
@@ -973,7 +1021,8 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x03(\tR\x02by\x12\x1b\n" +
 	"\tissued_ms\x18\x06 \x01(\x03R\bissuedMs\x12\x10\n" +
 	"\x03out\x18\a \x01(\bR\x03out\x12\x15\n" +
-	"\x06out_ms\x18\b \x01(\x03R\x05outMs\"\xa7\x02\n" +
+	"\x06out_ms\x18\b \x01(\x03R\x05outMs\x12)\n" +
+	"\x10passed_elsewhere\x18\t \x01(\bR\x0fpassedElsewhere\"\xa7\x02\n" +
 	"\tCheckSeen\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x12<\n" +
 	"\verror_class\x18\x02 \x01(\x0e2\x1b.controlplane.v1.ErrorClassR\n" +
@@ -993,12 +1042,13 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
 	"LanesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12)\n" +
-	"\x05value\x18\x02 \x01(\v2\x13.state.v1.CheckLaneR\x05value:\x028\x01\"B\n" +
+	"\x05value\x18\x02 \x01(\v2\x13.state.v1.CheckLaneR\x05value:\x028\x01\"_\n" +
 	"\tCheckLane\x12\x18\n" +
 	"\atargets\x18\x01 \x01(\rR\atargets\x12\x1b\n" +
-	"\tbraked_ms\x18\x02 \x01(\x03R\bbrakedMs\"\"\n" +
+	"\tbraked_ms\x18\x02 \x01(\x03R\bbrakedMs\x12\x1b\n" +
+	"\tpassed_ms\x18\x03 \x01(\x03R\bpassedMs\"\"\n" +
 	"\bCheckCap\x12\x16\n" +
-	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xe5\x01\n" +
+	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xa8\x02\n" +
 	"\vProxyHealth\x12\x1d\n" +
 	"\n" +
 	"basic_good\x18\x01 \x01(\rR\tbasicGood\x12\x1f\n" +
@@ -1009,10 +1059,16 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"checked_ms\x18\x04 \x01(\x03R\tcheckedMs\x12\x1d\n" +
 	"\n" +
 	"last_error\x18\x05 \x01(\tR\tlastError\x12(\n" +
-	"\x10ejected_until_ms\x18\x06 \x01(\x03R\x0eejectedUntilMs\":\n" +
+	"\x10ejected_until_ms\x18\x06 \x01(\x03R\x0eejectedUntilMs\x12\x1e\n" +
+	"\n" +
+	"unadmitted\x18\a \x01(\bR\n" +
+	"unadmitted\x12!\n" +
+	"\fno_handshake\x18\b \x01(\bR\vnoHandshake\"l\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\xa4\x02\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12\x18\n" +
+	"\apending\x18\x03 \x01(\bR\apending\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa4\x02\n" +
 	"\aChecker\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06probes\x18\x02 \x03(\tR\x06probes\x12\x1d\n" +
