@@ -1437,7 +1437,10 @@ type ConfigSnapshot struct {
 	Replaced []ConfigSnapshot_Section `protobuf:"varint,14,rep,packed,name=replaced,proto3,enum=dona.v1.ConfigSnapshot_Section" json:"replaced,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces
 	// the client's current value; absent = none.
-	LastResort    *LastResort `protobuf:"bytes,15,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
+	LastResort *LastResort `protobuf:"bytes,15,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
+	// A random key of the service, with which proxies sign sticky cookies. Outside checksum
+	// format 1, and safe to ignore. Absent = keep the current value. GetStatus omits it.
+	CookieKey     []byte `protobuf:"bytes,16,opt,name=cookie_key,json=cookieKey,proto3" json:"cookie_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1576,13 @@ func (x *ConfigSnapshot) GetReplaced() []ConfigSnapshot_Section {
 func (x *ConfigSnapshot) GetLastResort() *LastResort {
 	if x != nil {
 		return x.LastResort
+	}
+	return nil
+}
+
+func (x *ConfigSnapshot) GetCookieKey() []byte {
+	if x != nil {
+		return x.CookieKey
 	}
 	return nil
 }
@@ -6779,7 +6789,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\faccept_delta\x18\x05 \x01(\bR\vacceptDelta\x12%\n" +
 	"\x0ecaller_service\x18\x06 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
-	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xea\x06\n" +
+	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\x89\a\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -6797,7 +6807,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x14quarantined_variants\x18\r \x03(\tR\x13quarantinedVariants\x12;\n" +
 	"\breplaced\x18\x0e \x03(\x0e2\x1f.dona.v1.ConfigSnapshot.SectionR\breplaced\x124\n" +
 	"\vlast_resort\x18\x0f \x01(\v2\x13.dona.v1.LastResortR\n" +
-	"lastResort\"O\n" +
+	"lastResort\x12\x1d\n" +
+	"\n" +
+	"cookie_key\x18\x10 \x01(\fR\tcookieKey\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +

@@ -90,6 +90,7 @@ type ServiceHead struct {
 	LastEndpointMs int64                  `protobuf:"varint,7,opt,name=last_endpoint_ms,json=lastEndpointMs,proto3" json:"last_endpoint_ms,omitempty"` // when the last endpoint went; a service with only past endpoints leaves the list after 24 h
 	Configured     bool                   `protobuf:"varint,8,opt,name=configured,proto3" json:"configured,omitempty"`                                 // a flag, policy, sharing rule or rollout names it: it stays in the list
 	DeletedMs      int64                  `protobuf:"varint,9,opt,name=deleted_ms,json=deletedMs,proto3" json:"deleted_ms,omitempty"`                  // set in the tombstone of a deleted service; index services/deleted
+	CookieKey      []byte                 `protobuf:"bytes,10,opt,name=cookie_key,json=cookieKey,proto3" json:"cookie_key,omitempty"`                  // see ConfigSnapshot.cookie_key; created by the first write that finds none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -185,6 +186,13 @@ func (x *ServiceHead) GetDeletedMs() int64 {
 		return x.DeletedMs
 	}
 	return 0
+}
+
+func (x *ServiceHead) GetCookieKey() []byte {
+	if x != nil {
+		return x.CookieKey
+	}
+	return nil
 }
 
 // services: how many there are. Index services, score 0: their names.
@@ -1585,7 +1593,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\"\xae\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\"\xcd\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -1599,7 +1607,10 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"configured\x18\b \x01(\bR\n" +
 	"configured\x12\x1d\n" +
 	"\n" +
-	"deleted_ms\x18\t \x01(\x03R\tdeletedMs\"#\n" +
+	"deleted_ms\x18\t \x01(\x03R\tdeletedMs\x12\x1d\n" +
+	"\n" +
+	"cookie_key\x18\n" +
+	" \x01(\fR\tcookieKey\"#\n" +
 	"\vServiceList\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"\x92\x01\n" +
 	"\rEndpointCalls\x12\x12\n" +
