@@ -5356,7 +5356,8 @@ type StatusReply struct {
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Quarantined variants that have long had no endpoint. They may be absent from config.
-	DormantVariants []string `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
+	DormantVariants []string          `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
+	VariantImages   map[string]string `protobuf:"bytes,16,rep,name=variant_images,json=variantImages,proto3" json:"variant_images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by variant, if a controller reported one
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5492,6 +5493,13 @@ func (x *StatusReply) GetWarnings() []string {
 func (x *StatusReply) GetDormantVariants() []string {
 	if x != nil {
 		return x.DormantVariants
+	}
+	return nil
+}
+
+func (x *StatusReply) GetVariantImages() map[string]string {
+	if x != nil {
+		return x.VariantImages
 	}
 	return nil
 }
@@ -7288,7 +7296,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resort\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xa7\x05\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xb9\x06\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -7306,7 +7314,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tplan_note\x18\f \x01(\tR\bplanNote\x12,\n" +
 	"\x06checks\x18\r \x01(\v2\x14.dona.v1.CheckStatusR\x06checks\x12\x1a\n" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12)\n" +
-	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\"\x7f\n" +
+	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\x12N\n" +
+	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x1a@\n" +
+	"\x12VariantImagesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x7f\n" +
 	"\vCheckStatus\x125\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x17.dona.v1.EndpointHealthR\tendpoints\x12\x14\n" +
 	"\x05alarm\x18\x02 \x01(\tR\x05alarm\x12#\n" +
@@ -7467,7 +7479,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -7556,138 +7568,140 @@ var file_dona_v1_control_proto_goTypes = []any{
 	nil,                                  // 84: dona.v1.Artifact.LabelsEntry
 	nil,                                  // 85: dona.v1.CreateReleaseRequest.ConfigEntry
 	nil,                                  // 86: dona.v1.Release.ConfigEntry
-	(*Plan)(nil),                         // 87: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 88: google.protobuf.Struct
+	nil,                                  // 87: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 88: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 89: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	82, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	24, // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	25, // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	30, // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	29, // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	87, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	3,  // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	4,  // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	22, // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	23, // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	25, // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	24, // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	5,  // 12: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	26, // 13: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	28, // 14: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	35, // 15: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,  // 16: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	31, // 17: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	32, // 18: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	6,  // 19: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	33, // 20: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	7,  // 21: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	32, // 22: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	34, // 23: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	33, // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	30, // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	39, // 26: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	40, // 27: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	41, // 28: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	42, // 29: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	39, // 30: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	38, // 31: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	1,  // 32: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,  // 33: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	46, // 34: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	45, // 35: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26, // 36: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	88, // 37: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,  // 38: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10, // 39: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11, // 40: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	49, // 41: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	45, // 42: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,  // 43: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	83, // 44: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	84, // 45: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	85, // 46: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	86, // 47: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12, // 48: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	44, // 49: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12, // 50: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13, // 51: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29, // 52: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	88, // 53: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	88, // 54: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21, // 55: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	48, // 56: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	50, // 57: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	56, // 58: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	66, // 59: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	67, // 60: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	70, // 61: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	65, // 62: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	64, // 63: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	62, // 64: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	63, // 65: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14, // 66: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29, // 67: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	88, // 68: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	88, // 69: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,  // 70: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	42, // 71: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	67, // 72: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	52, // 73: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	54, // 74: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	16, // 75: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20, // 76: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	37, // 77: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	68, // 78: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17, // 79: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36, // 80: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	44, // 81: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	47, // 82: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27, // 83: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	51, // 84: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	53, // 85: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	55, // 86: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	57, // 87: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	58, // 88: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	59, // 89: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	60, // 90: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	60, // 91: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	78, // 92: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	71, // 93: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	73, // 94: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	75, // 95: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	76, // 96: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	77, // 97: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	80, // 98: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19, // 99: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21, // 100: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	43, // 101: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	69, // 102: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18, // 103: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15, // 104: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15, // 105: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	48, // 106: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15, // 107: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	52, // 108: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	54, // 109: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	56, // 110: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15, // 111: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15, // 112: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15, // 113: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	61, // 114: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	61, // 115: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	79, // 116: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	72, // 117: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	74, // 118: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15, // 119: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15, // 120: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15, // 121: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	81, // 122: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	99, // [99:123] is the sub-list for method output_type
-	75, // [75:99] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	82,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	88,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	23,  // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	25,  // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	24,  // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	5,   // 12: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	26,  // 13: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	28,  // 14: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	35,  // 15: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 16: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	31,  // 17: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	32,  // 18: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	6,   // 19: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	33,  // 20: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	7,   // 21: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	32,  // 22: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	34,  // 23: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	33,  // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	30,  // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	39,  // 26: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	40,  // 27: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	41,  // 28: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	42,  // 29: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	39,  // 30: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	38,  // 31: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	1,   // 32: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 33: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	46,  // 34: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	45,  // 35: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 36: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	89,  // 37: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 38: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 39: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 40: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	49,  // 41: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	45,  // 42: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 43: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	83,  // 44: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	84,  // 45: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	85,  // 46: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	86,  // 47: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 48: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	44,  // 49: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 50: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 51: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 52: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	89,  // 53: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	89,  // 54: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 55: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	48,  // 56: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	50,  // 57: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	56,  // 58: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	66,  // 59: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	67,  // 60: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	70,  // 61: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	65,  // 62: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	64,  // 63: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	62,  // 64: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	87,  // 65: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	63,  // 66: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 67: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 68: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	89,  // 69: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	89,  // 70: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 71: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	42,  // 72: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	67,  // 73: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	52,  // 74: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	54,  // 75: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	16,  // 76: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 77: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	37,  // 78: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	68,  // 79: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 80: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 81: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	44,  // 82: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	47,  // 83: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 84: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	51,  // 85: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	53,  // 86: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	55,  // 87: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	57,  // 88: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	58,  // 89: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	59,  // 90: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	60,  // 91: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	60,  // 92: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	78,  // 93: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	71,  // 94: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	73,  // 95: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	75,  // 96: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	76,  // 97: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	77,  // 98: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	80,  // 99: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 100: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 101: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	43,  // 102: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	69,  // 103: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 104: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 105: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 106: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	48,  // 107: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 108: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	52,  // 109: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	54,  // 110: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	56,  // 111: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 112: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 113: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 114: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	61,  // 115: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	61,  // 116: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	79,  // 117: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	72,  // 118: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	74,  // 119: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 120: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 121: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 122: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	81,  // 123: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	100, // [100:124] is the sub-list for method output_type
+	76,  // [76:100] is the sub-list for method input_type
+	76,  // [76:76] is the sub-list for extension type_name
+	76,  // [76:76] is the sub-list for extension extendee
+	0,   // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7711,7 +7725,7 @@ func file_dona_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   72,
+			NumMessages:   73,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -137,7 +137,12 @@ type SyncEndpointsRequest struct {
 	// Replaces the source's problems. At most 512 bytes each.
 	Problems []string `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty"`
 	// A random number that identifies this call.
-	SyncId        uint64 `protobuf:"fixed64,6,opt,name=sync_id,json=syncId,proto3" json:"sync_id,omitempty"`
+	SyncId uint64 `protobuf:"fixed64,6,opt,name=sync_id,json=syncId,proto3" json:"sync_id,omitempty"`
+	// Set if the source has several replicas, as GROUP/ID. While one replica calls at least
+	// every 15 seconds, the calls of the others in its group change nothing.
+	Replica string `protobuf:"bytes,7,opt,name=replica,proto3" json:"replica,omitempty"`
+	// With replica: another one may take over immediately.
+	Resign        bool `protobuf:"varint,8,opt,name=resign,proto3" json:"resign,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,13 +219,29 @@ func (x *SyncEndpointsRequest) GetSyncId() uint64 {
 	return 0
 }
 
+func (x *SyncEndpointsRequest) GetReplica() string {
+	if x != nil {
+		return x.Replica
+	}
+	return ""
+}
+
+func (x *SyncEndpointsRequest) GetResign() bool {
+	if x != nil {
+		return x.Resign
+	}
+	return false
+}
+
 type SyncEndpointsReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sync_id stored before this call. If the caller did not send it last, a write was
 	// lost or another process uses this source, and the caller must list its endpoints again.
 	PreviousSyncId uint64 `protobuf:"fixed64,1,opt,name=previous_sync_id,json=previousSyncId,proto3" json:"previous_sync_id,omitempty"`
 	// IDs in put that were skipped because a workload or another source registered them.
-	Conflicts     []string `protobuf:"bytes,2,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Conflicts []string `protobuf:"bytes,2,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// Another replica is active, so nothing was changed.
+	Standby       bool `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +290,144 @@ func (x *SyncEndpointsReply) GetConflicts() []string {
 	return nil
 }
 
+func (x *SyncEndpointsReply) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+type SyncVariantsRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Source  string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Service string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	// Changes with each update, so that returning to an aborted canary starts a new rollout.
+	Revision string         `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Stable   *SyncedVariant `protobuf:"bytes,4,opt,name=stable,proto3" json:"stable,omitempty"`
+	// Absent unless a variant awaits its verdict, or was rejected and still runs.
+	Canary        *SyncedVariant `protobuf:"bytes,5,opt,name=canary,proto3" json:"canary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncVariantsRequest) Reset() {
+	*x = SyncVariantsRequest{}
+	mi := &file_dona_v1_sync_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncVariantsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncVariantsRequest) ProtoMessage() {}
+
+func (x *SyncVariantsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sync_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncVariantsRequest.ProtoReflect.Descriptor instead.
+func (*SyncVariantsRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SyncVariantsRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *SyncVariantsRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *SyncVariantsRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *SyncVariantsRequest) GetStable() *SyncedVariant {
+	if x != nil {
+		return x.Stable
+	}
+	return nil
+}
+
+func (x *SyncVariantsRequest) GetCanary() *SyncedVariant {
+	if x != nil {
+		return x.Canary
+	}
+	return nil
+}
+
+type SyncedVariant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Shown beside the name. At most 512 bytes.
+	Image         string `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedVariant) Reset() {
+	*x = SyncedVariant{}
+	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedVariant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedVariant) ProtoMessage() {}
+
+func (x *SyncedVariant) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedVariant.ProtoReflect.Descriptor instead.
+func (*SyncedVariant) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SyncedVariant) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SyncedVariant) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
 type ListSyncedEndpointsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -279,7 +438,7 @@ type ListSyncedEndpointsRequest struct {
 
 func (x *ListSyncedEndpointsRequest) Reset() {
 	*x = ListSyncedEndpointsRequest{}
-	mi := &file_dona_v1_sync_proto_msgTypes[3]
+	mi := &file_dona_v1_sync_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -291,7 +450,7 @@ func (x *ListSyncedEndpointsRequest) String() string {
 func (*ListSyncedEndpointsRequest) ProtoMessage() {}
 
 func (x *ListSyncedEndpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sync_proto_msgTypes[3]
+	mi := &file_dona_v1_sync_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -304,7 +463,7 @@ func (x *ListSyncedEndpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSyncedEndpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListSyncedEndpointsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sync_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListSyncedEndpointsRequest) GetSource() string {
@@ -332,7 +491,7 @@ type ListSyncedEndpointsReply struct {
 
 func (x *ListSyncedEndpointsReply) Reset() {
 	*x = ListSyncedEndpointsReply{}
-	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	mi := &file_dona_v1_sync_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +503,7 @@ func (x *ListSyncedEndpointsReply) String() string {
 func (*ListSyncedEndpointsReply) ProtoMessage() {}
 
 func (x *ListSyncedEndpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	mi := &file_dona_v1_sync_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +516,7 @@ func (x *ListSyncedEndpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSyncedEndpointsReply.ProtoReflect.Descriptor instead.
 func (*ListSyncedEndpointsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sync_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListSyncedEndpointsReply) GetServices() []string {
@@ -378,7 +537,7 @@ var File_dona_v1_sync_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sync_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/sync.proto\x12\adona.v1\"\xce\x01\n" +
+	"\x12dona/v1/sync.proto\x12\adona.v1\x1a\x15dona/v1/variant.proto\"\xce\x01\n" +
 	"\x0eSyncedEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -387,26 +546,39 @@ const file_dona_v1_sync_proto_rawDesc = "" +
 	"\x04zone\x18\x05 \x01(\tR\x04zone\x12\x1a\n" +
 	"\bdraining\x18\x06 \x01(\bR\bdraining\x12\x16\n" +
 	"\x06failed\x18\a \x01(\bR\x06failed\x12\x18\n" +
-	"\astopped\x18\b \x01(\bR\astopped\"\xc0\x01\n" +
+	"\astopped\x18\b \x01(\bR\astopped\"\xf2\x01\n" +
 	"\x14SyncEndpointsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12)\n" +
 	"\x03put\x18\x03 \x03(\v2\x17.dona.v1.SyncedEndpointR\x03put\x12\x16\n" +
 	"\x06remove\x18\x04 \x03(\tR\x06remove\x12\x1a\n" +
 	"\bproblems\x18\x05 \x03(\tR\bproblems\x12\x17\n" +
-	"\async_id\x18\x06 \x01(\x06R\x06syncId\"\\\n" +
+	"\async_id\x18\x06 \x01(\x06R\x06syncId\x12\x18\n" +
+	"\areplica\x18\a \x01(\tR\areplica\x12\x16\n" +
+	"\x06resign\x18\b \x01(\bR\x06resign\"v\n" +
 	"\x12SyncEndpointsReply\x12(\n" +
 	"\x10previous_sync_id\x18\x01 \x01(\x06R\x0epreviousSyncId\x12\x1c\n" +
-	"\tconflicts\x18\x02 \x03(\tR\tconflicts\"N\n" +
+	"\tconflicts\x18\x02 \x03(\tR\tconflicts\x12\x18\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\"\xc3\x01\n" +
+	"\x13SyncVariantsRequest\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\tR\brevision\x12.\n" +
+	"\x06stable\x18\x04 \x01(\v2\x16.dona.v1.SyncedVariantR\x06stable\x12.\n" +
+	"\x06canary\x18\x05 \x01(\v2\x16.dona.v1.SyncedVariantR\x06canary\"9\n" +
+	"\rSyncedVariant\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\"N\n" +
 	"\x1aListSyncedEndpointsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\"m\n" +
 	"\x18ListSyncedEndpointsReply\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x125\n" +
-	"\tendpoints\x18\x02 \x03(\v2\x17.dona.v1.SyncedEndpointR\tendpoints2\xba\x01\n" +
+	"\tendpoints\x18\x02 \x03(\v2\x17.dona.v1.SyncedEndpointR\tendpoints2\x80\x02\n" +
 	"\fEndpointSync\x12K\n" +
 	"\rSyncEndpoints\x12\x1d.dona.v1.SyncEndpointsRequest\x1a\x1b.dona.v1.SyncEndpointsReply\x12]\n" +
-	"\x13ListSyncedEndpoints\x12#.dona.v1.ListSyncedEndpointsRequest\x1a!.dona.v1.ListSyncedEndpointsReplyB\x8c\x01\n" +
+	"\x13ListSyncedEndpoints\x12#.dona.v1.ListSyncedEndpointsRequest\x1a!.dona.v1.ListSyncedEndpointsReply\x12D\n" +
+	"\fSyncVariants\x12\x1c.dona.v1.SyncVariantsRequest\x1a\x16.dona.v1.VariantStatusB\x8c\x01\n" +
 	"\vcom.dona.v1B\tSyncProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
 var (
@@ -421,26 +593,33 @@ func file_dona_v1_sync_proto_rawDescGZIP() []byte {
 	return file_dona_v1_sync_proto_rawDescData
 }
 
-var file_dona_v1_sync_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_dona_v1_sync_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_dona_v1_sync_proto_goTypes = []any{
 	(*SyncedEndpoint)(nil),             // 0: dona.v1.SyncedEndpoint
 	(*SyncEndpointsRequest)(nil),       // 1: dona.v1.SyncEndpointsRequest
 	(*SyncEndpointsReply)(nil),         // 2: dona.v1.SyncEndpointsReply
-	(*ListSyncedEndpointsRequest)(nil), // 3: dona.v1.ListSyncedEndpointsRequest
-	(*ListSyncedEndpointsReply)(nil),   // 4: dona.v1.ListSyncedEndpointsReply
+	(*SyncVariantsRequest)(nil),        // 3: dona.v1.SyncVariantsRequest
+	(*SyncedVariant)(nil),              // 4: dona.v1.SyncedVariant
+	(*ListSyncedEndpointsRequest)(nil), // 5: dona.v1.ListSyncedEndpointsRequest
+	(*ListSyncedEndpointsReply)(nil),   // 6: dona.v1.ListSyncedEndpointsReply
+	(*VariantStatus)(nil),              // 7: dona.v1.VariantStatus
 }
 var file_dona_v1_sync_proto_depIdxs = []int32{
 	0, // 0: dona.v1.SyncEndpointsRequest.put:type_name -> dona.v1.SyncedEndpoint
-	0, // 1: dona.v1.ListSyncedEndpointsReply.endpoints:type_name -> dona.v1.SyncedEndpoint
-	1, // 2: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
-	3, // 3: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
-	2, // 4: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
-	4, // 5: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
-	4, // [4:6] is the sub-list for method output_type
-	2, // [2:4] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 1: dona.v1.SyncVariantsRequest.stable:type_name -> dona.v1.SyncedVariant
+	4, // 2: dona.v1.SyncVariantsRequest.canary:type_name -> dona.v1.SyncedVariant
+	0, // 3: dona.v1.ListSyncedEndpointsReply.endpoints:type_name -> dona.v1.SyncedEndpoint
+	1, // 4: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
+	5, // 5: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
+	3, // 6: dona.v1.EndpointSync.SyncVariants:input_type -> dona.v1.SyncVariantsRequest
+	2, // 7: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
+	6, // 8: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
+	7, // 9: dona.v1.EndpointSync.SyncVariants:output_type -> dona.v1.VariantStatus
+	7, // [7:10] is the sub-list for method output_type
+	4, // [4:7] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sync_proto_init() }
@@ -448,13 +627,14 @@ func file_dona_v1_sync_proto_init() {
 	if File_dona_v1_sync_proto != nil {
 		return
 	}
+	file_dona_v1_variant_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sync_proto_rawDesc), len(file_dona_v1_sync_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

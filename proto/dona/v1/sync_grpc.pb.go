@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	EndpointSync_SyncEndpoints_FullMethodName       = "/dona.v1.EndpointSync/SyncEndpoints"
 	EndpointSync_ListSyncedEndpoints_FullMethodName = "/dona.v1.EndpointSync/ListSyncedEndpoints"
+	EndpointSync_SyncVariants_FullMethodName        = "/dona.v1.EndpointSync/SyncVariants"
 )
 
 // EndpointSyncClient is the client API for EndpointSync service.
@@ -55,6 +56,21 @@ type EndpointSyncClient interface {
 	//
 	// Audit: none.
 	ListSyncedEndpoints(ctx context.Context, in *ListSyncedEndpointsRequest, opts ...grpc.CallOption) (*ListSyncedEndpointsReply, error)
+	// States which variants a rolling update runs, and returns the status of the canary or,
+	// without one, of the stable variant. The host acts once on each change of the request:
+	// it moves the traffic to the stable variant, queues the canary for an automatic rollout
+	// and ends the rollout of any other. The weight of these variants never exceeds their
+	// share of the endpoints. A service that was never configured gets automatic rollouts.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: a field is invalid, or both variants are the same.
+	// - PERMISSION_DENIED: source is not the controller's own name.
+	// - RESOURCE_EXHAUSTED: the limit on services is reached.
+	//
+	// Durability: durable; read-only if the request is unchanged.
+	//
+	// Audit: `variant.sync`, and the entries of the rollouts and quarantines that it ends.
+	SyncVariants(ctx context.Context, in *SyncVariantsRequest, opts ...grpc.CallOption) (*VariantStatus, error)
 }
 
 type endpointSyncClient struct {
@@ -79,6 +95,16 @@ func (c *endpointSyncClient) ListSyncedEndpoints(ctx context.Context, in *ListSy
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListSyncedEndpointsReply)
 	err := c.cc.Invoke(ctx, EndpointSync_ListSyncedEndpoints_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *endpointSyncClient) SyncVariants(ctx context.Context, in *SyncVariantsRequest, opts ...grpc.CallOption) (*VariantStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VariantStatus)
+	err := c.cc.Invoke(ctx, EndpointSync_SyncVariants_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -117,6 +143,21 @@ type EndpointSyncServer interface {
 	//
 	// Audit: none.
 	ListSyncedEndpoints(context.Context, *ListSyncedEndpointsRequest) (*ListSyncedEndpointsReply, error)
+	// States which variants a rolling update runs, and returns the status of the canary or,
+	// without one, of the stable variant. The host acts once on each change of the request:
+	// it moves the traffic to the stable variant, queues the canary for an automatic rollout
+	// and ends the rollout of any other. The weight of these variants never exceeds their
+	// share of the endpoints. A service that was never configured gets automatic rollouts.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: a field is invalid, or both variants are the same.
+	// - PERMISSION_DENIED: source is not the controller's own name.
+	// - RESOURCE_EXHAUSTED: the limit on services is reached.
+	//
+	// Durability: durable; read-only if the request is unchanged.
+	//
+	// Audit: `variant.sync`, and the entries of the rollouts and quarantines that it ends.
+	SyncVariants(context.Context, *SyncVariantsRequest) (*VariantStatus, error)
 	mustEmbedUnimplementedEndpointSyncServer()
 }
 
@@ -132,6 +173,9 @@ func (UnimplementedEndpointSyncServer) SyncEndpoints(context.Context, *SyncEndpo
 }
 func (UnimplementedEndpointSyncServer) ListSyncedEndpoints(context.Context, *ListSyncedEndpointsRequest) (*ListSyncedEndpointsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListSyncedEndpoints not implemented")
+}
+func (UnimplementedEndpointSyncServer) SyncVariants(context.Context, *SyncVariantsRequest) (*VariantStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncVariants not implemented")
 }
 func (UnimplementedEndpointSyncServer) mustEmbedUnimplementedEndpointSyncServer() {}
 func (UnimplementedEndpointSyncServer) testEmbeddedByValue()                      {}
@@ -190,6 +234,24 @@ func _EndpointSync_ListSyncedEndpoints_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _EndpointSync_SyncVariants_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncVariantsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EndpointSyncServer).SyncVariants(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: EndpointSync_SyncVariants_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EndpointSyncServer).SyncVariants(ctx, req.(*SyncVariantsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // EndpointSync_ServiceDesc is the grpc.ServiceDesc for EndpointSync service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -204,6 +266,10 @@ var EndpointSync_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListSyncedEndpoints",
 			Handler:    _EndpointSync_ListSyncedEndpoints_Handler,
+		},
+		{
+			MethodName: "SyncVariants",
+			Handler:    _EndpointSync_SyncVariants_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

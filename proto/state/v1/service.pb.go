@@ -840,6 +840,7 @@ type SyncSource struct {
 	SyncId        uint64                 `protobuf:"fixed64,1,opt,name=sync_id,json=syncId,proto3" json:"sync_id,omitempty"`
 	SeenMs        int64                  `protobuf:"varint,2,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"` // store clock
 	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	Replica       string                 `protobuf:"bytes,4,opt,name=replica,proto3" json:"replica,omitempty"` // the active one, if the source has several
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -893,6 +894,13 @@ func (x *SyncSource) GetProblems() []string {
 		return x.Problems
 	}
 	return nil
+}
+
+func (x *SyncSource) GetReplica() string {
+	if x != nil {
+		return x.Replica
+	}
+	return ""
 }
 
 // svc/<service>/crashes: the most recent endpoint failures, oldest first.
@@ -1036,7 +1044,8 @@ func (x *Crash) GetDetail() string {
 // rollouts, of endpoints. Index variants/pending: services with one that is WAITING or RETIRING.
 type VariantHistory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Variants      []*VariantRecord       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"` // in the order first seen
+	Variants      []*VariantRecord       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`                                                                       // in the order first seen
+	Synced        map[string][]byte      `protobuf:"bytes,2,rep,name=synced,proto3" json:"synced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: the SHA-256 of its last SyncVariantsRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1078,6 +1087,13 @@ func (x *VariantHistory) GetVariants() []*VariantRecord {
 	return nil
 }
 
+func (x *VariantHistory) GetSynced() map[string][]byte {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
 type VariantRecord struct {
 	state              protoimpl.MessageState   `protogen:"open.v1"`
 	Variant            string                   `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -1090,6 +1106,8 @@ type VariantRecord struct {
 	RetireMs           int64                    `protobuf:"varint,8,opt,name=retire_ms,json=retireMs,proto3" json:"retire_ms,omitempty"`                                 // RETIRING: store clock; 0 = its timer is not running
 	MinCapacityPercent uint32                   `protobuf:"varint,9,opt,name=min_capacity_percent,json=minCapacityPercent,proto3" json:"min_capacity_percent,omitempty"` // RETIRING: of its endpoint count, required of its successors
 	SeenMs             int64                    `protobuf:"varint,10,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`                                      // WAITING: store clock, since when
+	Rolling            bool                     `protobuf:"varint,11,opt,name=rolling,proto3" json:"rolling,omitempty"`                                                  // a controller runs it in a rolling update, so it cannot grow before its promotion
+	Image              string                   `protobuf:"bytes,12,opt,name=image,proto3" json:"image,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1194,6 +1212,20 @@ func (x *VariantRecord) GetSeenMs() int64 {
 	return 0
 }
 
+func (x *VariantRecord) GetRolling() bool {
+	if x != nil {
+		return x.Rolling
+	}
+	return false
+}
+
+func (x *VariantRecord) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
 // svc/<service>/flag/<key>; index svc/<service>/flag.
 type FlagState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1244,6 +1276,7 @@ type Weights struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Weights       []*v1.VariantWeight    `protobuf:"bytes,1,rep,name=weights,proto3" json:"weights,omitempty"`
 	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // whose they are; empty = none
+	Proportional  bool                   `protobuf:"varint,3,opt,name=proportional,proto3" json:"proportional,omitempty"`           // snapshots limit the first variant to its share of the endpoints
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1290,6 +1323,13 @@ func (x *Weights) GetRolloutId() string {
 		return x.RolloutId
 	}
 	return ""
+}
+
+func (x *Weights) GetProportional() bool {
+	if x != nil {
+		return x.Proportional
+	}
+	return false
 }
 
 // svc/<service>/quarantine
@@ -1667,12 +1707,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\fAddressOwner\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
-	"endpointId\"Z\n" +
+	"endpointId\"t\n" +
 	"\n" +
 	"SyncSource\x12\x17\n" +
 	"\async_id\x18\x01 \x01(\x06R\x06syncId\x12\x17\n" +
 	"\aseen_ms\x18\x02 \x01(\x03R\x06seenMs\x12\x1a\n" +
-	"\bproblems\x18\x03 \x03(\tR\bproblems\"\x8d\x01\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\x12\x18\n" +
+	"\areplica\x18\x04 \x01(\tR\areplica\"\x8d\x01\n" +
 	"\aCrashes\x12)\n" +
 	"\acrashes\x18\x01 \x03(\v2\x0f.state.v1.CrashR\acrashes\x12*\n" +
 	"\x11canary_drained_ms\x18\x02 \x01(\x03R\x0fcanaryDrainedMs\x12+\n" +
@@ -1684,9 +1725,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"E\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xbe\x01\n" +
 	"\x0eVariantHistory\x123\n" +
-	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\"\xca\x03\n" +
+	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
+	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
+	"\vSyncedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfa\x03\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -1700,18 +1745,21 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tretire_ms\x18\b \x01(\x03R\bretireMs\x120\n" +
 	"\x14min_capacity_percent\x18\t \x01(\rR\x12minCapacityPercent\x12\x17\n" +
 	"\aseen_ms\x18\n" +
-	" \x01(\x03R\x06seenMs\"X\n" +
+	" \x01(\x03R\x06seenMs\x12\x18\n" +
+	"\arolling\x18\v \x01(\bR\arolling\x12\x14\n" +
+	"\x05image\x18\f \x01(\tR\x05image\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
 	"\rSTAGE_RETIRED\x10\x03\"2\n" +
 	"\tFlagState\x12%\n" +
-	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\"Z\n" +
+	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\"~\n" +
 	"\aWeights\x120\n" +
 	"\aweights\x18\x01 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x1d\n" +
 	"\n" +
-	"rollout_id\x18\x02 \x01(\tR\trolloutId\"F\n" +
+	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\"\n" +
+	"\fproportional\x18\x03 \x01(\bR\fproportional\"F\n" +
 	"\n" +
 	"Quarantine\x128\n" +
 	"\bvariants\x18\x01 \x03(\v2\x1c.state.v1.QuarantinedVariantR\bvariants\"\x80\x01\n" +
@@ -1749,7 +1797,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),      // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),           // 1: state.v1.ServiceHead
@@ -1775,37 +1823,39 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*PlanState)(nil),             // 21: state.v1.PlanState
 	(*Planning)(nil),              // 22: state.v1.Planning
 	nil,                           // 23: state.v1.EndpointState.LabelsEntry
-	(v1.Reason)(0),                // 24: dona.v1.Reason
-	(*v1.Endpoint)(nil),           // 25: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0), // 26: dona.v1.VariantStatus.Outcome
-	(*v1.FlagRule)(nil),           // 27: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),      // 28: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 29: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 30: dona.v1.Plan
+	nil,                           // 24: state.v1.VariantHistory.SyncedEntry
+	(v1.Reason)(0),                // 25: dona.v1.Reason
+	(*v1.Endpoint)(nil),           // 26: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0), // 27: dona.v1.VariantStatus.Outcome
+	(*v1.FlagRule)(nil),           // 28: dona.v1.FlagRule
+	(*v1.VariantWeight)(nil),      // 29: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 30: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 31: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	24, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	25, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	25, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	26, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
 	23, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	25, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	26, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 8: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	15, // 9: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	0,  // 10: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	26, // 11: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	27, // 12: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	28, // 13: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	19, // 14: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	29, // 15: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	30, // 16: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	24, // 10: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	0,  // 11: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	27, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	28, // 13: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	29, // 14: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	19, // 15: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	30, // 16: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	31, // 17: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1819,7 +1869,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
