@@ -140,6 +140,7 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 	for i := range c.workers {
 		byID[c.workers[i].ID] = &c.workers[i]
 	}
+	legacy := slices.ContainsFunc(c.workers, func(w ownership.Worker) bool { return !w.SOCKS4 })
 	routed := map[string]bool{}
 	for i := range c.config.Routings {
 		r := &c.config.Routings[i]
@@ -152,9 +153,16 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 		if !ok { // as if it were disabled
 			configured = &poolconfig.Upstream{Name: name}
 		}
-		u := c.supply(configured, proxies[name], byID)
-		u.Idle = !configured.Enabled || configured.Shared || !routed[name]
-		upstreams = append(upstreams, u)
+		idle, reserve := !configured.Enabled || configured.Shared || !routed[name], int(configured.ExtractReserve)
+		rest := proxies[name]
+		if legacy && slices.ContainsFunc(rest, isSOCKS4) { // fewer workers divide these
+			socks4 := slices.DeleteFunc(slices.Clone(rest), func(s *statev1.ProxyState) bool { return !isSOCKS4(s) })
+			rest = slices.DeleteFunc(slices.Clone(rest), isSOCKS4)
+			keep := min(reserve, len(socks4))
+			upstreams = append(upstreams, c.supply(ownership.Upstream{Name: name, Idle: idle, Keep: keep, SOCKS4: true}, configured, socks4, byID))
+			reserve -= keep
+		}
+		upstreams = append(upstreams, c.supply(ownership.Upstream{Name: name, Idle: idle, Keep: reserve}, configured, rest, byID))
 	}
 	takeFrom(upstreams, c.wants)
 	return upstreams
@@ -163,7 +171,7 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 // capacity is what a worker can take. One that has not reported lately, or refused its
 // snapshot, takes nothing: what it is doing is not known.
 func (p *Pool) capacity(t ownership.Times, c *crew, now int64) ownership.Worker {
-	w := ownership.Worker{ID: c.id, Zone: c.worker.Zone, Slots: p.o.MaxCounters}
+	w := ownership.Worker{ID: c.id, Zone: c.worker.Zone, Slots: p.o.MaxCounters, SOCKS4: c.worker.AcceptSocks4}
 	serves := int(min(c.worker.MaxConnections, 1<<20))
 	if serves == 0 {
 		serves = connections
@@ -184,8 +192,8 @@ func (p *Pool) capacity(t ownership.Times, c *crew, now int64) ownership.Worker 
 
 // supply is what there is of one upstream, and takes what workers own of it off what
 // they may still take, and of wants what is free, is being drained or could be.
-func (c *census) supply(u *poolconfig.Upstream, proxies []*statev1.ProxyState, workers map[string]*ownership.Worker) ownership.Upstream {
-	out := ownership.Upstream{Name: u.Name, Keep: int(u.ExtractReserve), Owned: map[string][]string{}, Unhealthy: map[string][]string{}}
+func (c *census) supply(out ownership.Upstream, u *poolconfig.Upstream, proxies []*statev1.ProxyState, workers map[string]*ownership.Worker) ownership.Upstream {
+	out.Owned, out.Unhealthy = map[string][]string{}, map[string][]string{}
 	for _, proxy := range proxies {
 		switch {
 		case ownership.Free(proxy):

@@ -34,6 +34,7 @@ type Listed struct {
 	Host      string
 	Port      uint16
 	SecretRef string // empty = it takes no credentials
+	Hint      bool   // checks may correct Protocol
 
 	FromSource bool               // false = imported, and so never pruned
 	Expires    time.Time          // caps its lifetime; zero = no cap
@@ -42,6 +43,7 @@ type Listed struct {
 
 // annotate applies the list's metadata to a proxy whose lifetime was just set.
 func (l Listed) annotate(s *statev1.ProxyState, now time.Time, ttl, margin time.Duration) {
+	l.setProtocol(s)
 	if l.FromSource {
 		s.ListedMs, s.Labels = now.UnixMilli(), nil
 	} else {
@@ -100,7 +102,8 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 	}); err != nil {
 		return nil, err
 	}
-	entries, rejected := proxylist.Parse(req.List, proxylist.Options{Protocol: u.Protocol, Allow: u.AllowAddresses})
+	list := proxylist.Read(req.List, proxylist.Options{Protocol: u.Protocol, Allow: u.AllowAddresses})
+	entries, rejected := list.Entries, list.Rejected
 	for _, r := range rejected {
 		if strings.Contains(r.Reason, "secretRef") { // somebody's mistake, and not the list's
 			return nil, refusal.Field("list", "line %d: %s", r.Line, r.Reason)
@@ -111,9 +114,9 @@ func (p *Pool) Import(ctx context.Context, actor string, req *controlplanev1.Imp
 	}
 	listed := make([]Listed, len(entries))
 	for i, e := range entries {
-		listed[i] = Listed{Protocol: e.Protocol, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef, Expires: e.Expires, Labels: new(e.Labels())}
+		listed[i] = Listed{Protocol: e.Protocol, Hint: !e.Scheme, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef, Expires: e.Expires, Labels: new(e.Labels())}
 	}
-	resp := &controlplanev1.ImportProxiesResponse{RejectedTotal: uint32(len(rejected))}
+	resp := &controlplanev1.ImportProxiesResponse{RejectedTotal: uint32(len(rejected)), Layout: list.Layout()}
 	for _, r := range rejected {
 		if len(resp.Rejected) == limits.ListLen {
 			break

@@ -86,14 +86,15 @@ func (have *published) outageGrace() *controlplanev1.OutageGrace {
 	return &controlplanev1.OutageGrace{Duration: durationpb.New(grace), SharedUpstreams: slices.Sorted(maps.Keys(have.shared))}
 }
 
-// usable reports whether a worker may send requests through a proxy.
+// usable reports whether a worker may send requests through a proxy. A suspect one
+// that has never passed a check may speak another protocol.
 func usable(s *statev1.ProxyState, now int64) bool {
-	return (s.State == ownership.Available || s.State == ownership.Suspect) && now < s.UsableMs
+	return (s.State == ownership.Available || s.State == ownership.Suspect && !s.ProtocolHint) && now < s.UsableMs
 }
 
 // loadShared reads up to limit proxies that a worker uses without owning them. A proxy
 // assigned before its upstream became shared keeps its owner, which avoids a drain.
-func loadShared(tx store.ReadTx, have *published, worker string, limit int) ([]*statev1.ProxyState, error) {
+func loadShared(tx store.ReadTx, have *published, c *crew, limit int) ([]*statev1.ProxyState, error) {
 	if len(have.shared) == 0 {
 		return nil, nil
 	}
@@ -109,7 +110,7 @@ func loadShared(tx store.ReadTx, have *published, worker string, limit int) ([]*
 	}
 	proxies, err := loadProxies(tx, slices.Concat(entries...))
 	now := tx.Now().UnixMilli()
-	proxies = slices.DeleteFunc(proxies, func(s *statev1.ProxyState) bool { return s.Owner == worker || !usable(s, now) })
+	proxies = slices.DeleteFunc(proxies, func(s *statev1.ProxyState) bool { return s.Owner == c.id || !usable(s, now) || !c.canUse(s) })
 	for _, s := range proxies {
 		s.AssignmentEpoch++ // a former owner considers the last assignment revoked
 	}

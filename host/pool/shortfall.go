@@ -72,7 +72,13 @@ type want struct {
 	*statev1.Want
 	now   int64
 	left  int
-	owned map[string]map[string]bool // proxies of workers that would do, by upstream
+	owned map[part]map[string]bool // proxies of workers that would do
+}
+
+// part identifies an ownership.Upstream.
+type part struct {
+	upstream string
+	socks4   bool
 }
 
 // loadWants reads what extractions wait for.
@@ -84,7 +90,7 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 		}
 		for _, w := range short.Wants {
 			if now < w.UntilMs {
-				wants = append(wants, &want{Want: w, now: now, left: int(w.Count), owned: map[string]map[string]bool{}})
+				wants = append(wants, &want{Want: w, now: now, left: int(w.Count), owned: map[part]map[string]bool{}})
 			}
 		}
 	}
@@ -93,7 +99,7 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 
 func (w *want) fits(p *statev1.ProxyState) bool {
 	return p.State == ownership.Available && p.UsableMs > w.now+w.MinRemainingMs &&
-		(w.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED || w.Protocol == p.Protocol)
+		(w.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED || w.Protocol == protocolOf(p))
 }
 
 // keepWanted keeps free proxies of an upstream for wants, those that last longest, and
@@ -116,10 +122,11 @@ func keepWanted(u *ownership.Upstream, labels map[string]string, proxies []*stat
 				kept[p.Id] = true
 				break
 			} else if !comes && owner != nil && !owner.Silent {
-				if w.owned[u.Name] == nil {
-					w.owned[u.Name] = map[string]bool{}
+				key := part{u.Name, u.SOCKS4}
+				if w.owned[key] == nil {
+					w.owned[key] = map[string]bool{}
 				}
-				w.owned[u.Name][p.Id] = true
+				w.owned[key][p.Id] = true
 			}
 		}
 	}
@@ -138,14 +145,15 @@ func rank(kept bool) int {
 func takeFrom(upstreams []ownership.Upstream, wants []*want) {
 	for _, w := range wants {
 		for _, name := range w.Upstreams {
-			n := min(w.left, len(w.owned[name]))
-			if n == 0 {
-				continue
+			for i := range upstreams {
+				u := &upstreams[i]
+				owned := w.owned[part{name, u.SOCKS4}]
+				if n := min(w.left, len(owned)); n > 0 && u.Name == name {
+					u.Lacks = append(u.Lacks, ownership.Lack{Count: n, Of: owned})
+					u.Keep += n
+					w.left -= n
+				}
 			}
-			i := slices.IndexFunc(upstreams, func(u ownership.Upstream) bool { return u.Name == name })
-			upstreams[i].Lacks = append(upstreams[i].Lacks, ownership.Lack{Count: n, Of: w.owned[name]})
-			upstreams[i].Keep += n
-			w.left -= n
 		}
 	}
 }

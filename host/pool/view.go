@@ -69,9 +69,9 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 		return nil, err
 	}
 	proxies = slices.DeleteFunc(proxies, func(s *statev1.ProxyState) bool {
-		return !ownership.Visible(s, c.id, draining[s.Id], now.UnixMilli())
+		return !ownership.Visible(s, c.id, draining[s.Id], now.UnixMilli()) || !c.canUse(s)
 	})
-	shared, err := loadShared(tx, have, c.id, p.o.MaxCounters)
+	shared, err := loadShared(tx, have, c, p.o.MaxCounters)
 	if err != nil {
 		return nil, err
 	}

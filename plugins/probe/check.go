@@ -72,6 +72,9 @@ func check(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Duratio
 	if bad := checkStatus(req, r); bad != nil {
 		return Observation{}, bad
 	}
+	if o.Result == success && req.GetProxy().GetProtocolHint() {
+		o.Protocol = r.GetProtocol()
+	}
 	return o, nil
 }
 

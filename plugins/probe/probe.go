@@ -63,6 +63,7 @@ type Observation struct {
 	Detail     string                                  // one line for people, never empty when inconclusive by an error
 	EgressIP   netip.Addr                              // of an EGRESS check; the zero Addr without one
 	Status     uint32                                  // HTTP status of the target, 100 to 599; 0 without one
+	Protocol   controlplanev1.Proxy_Protocol           // detected by a successful check of a proxy with protocol_hint; else 0
 
 	// Which plugin checked.
 	Plugin  string

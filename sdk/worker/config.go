@@ -37,6 +37,8 @@ type Config struct {
 	Build      string // human-readable version; may be empty
 	// MaxConnections is the worker's connection limit, as reported to the host; 0 = unknown.
 	MaxConnections uint32
+	// AcceptSOCKS4 lets the host assign SOCKS4 and SOCKS4A proxies. See upstream.Dialer.Tunnel.
+	AcceptSOCKS4 bool
 
 	// Credentials secure the connections; nil = plaintext, for loopback.
 	Credentials credentials.TransportCredentials

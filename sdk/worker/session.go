@@ -109,7 +109,7 @@ func (w *Worker) register(ctx context.Context, avoid int) (*session, *host, erro
 	h, err := w.call(ctx, avoid, func(ctx context.Context, api controlplanev1.WorkerControlPlaneClient) (err error) {
 		a, err = api.RegisterWorker(ctx, &controlplanev1.RegisterWorkerRequest{
 			ClusterId: w.config.ClusterID, WorkerId: w.config.WorkerID, InstanceId: w.config.InstanceID, Zone: w.config.Zone,
-			SupportedProtocolVersion: ProtocolVersion, MaxConnections: w.config.MaxConnections, Build: w.config.Build,
+			SupportedProtocolVersion: ProtocolVersion, MaxConnections: w.config.MaxConnections, Build: w.config.Build, AcceptSocks4: w.config.AcceptSOCKS4,
 		})
 		return err
 	})

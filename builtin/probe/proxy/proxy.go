@@ -5,9 +5,13 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -23,6 +27,10 @@ const Name = "proxy"
 // DefaultBasicTarget is where a BASIC check asks for a tunnel to. The name exists
 // nowhere (RFC 2606): a proxy that says so has taken the credentials before.
 const DefaultBasicTarget = "dodona-check.invalid:443"
+
+// unreachable replaces DefaultBasicTarget for SOCKS4, which has no names. Operating systems
+// reject a TCP connection to the broadcast address without sending a packet.
+var unreachable = target.Target{Addr: netip.AddrFrom4([4]byte{255, 255, 255, 255}), Port: 443}
 
 // Config is what an upstream's probe configuration may hold.
 type Config struct {
@@ -78,6 +86,13 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	}
 	k := &check{Config: c, policy: reach.Allowing(c.Allow), via: via}
 	k.dialer = upstream.Dialer{TLS: c.ProxyTLS.Client(via.Address()), Allow: k.policy.Classes(), KeepAlive: -1, Resolver: p.Resolver}
+	if req.GetProxy().GetProtocolHint() {
+		return k.detect(ctx, req)
+	}
+	return k.run(ctx, req)
+}
+
+func (k *check) run(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
 	switch req.GetLevel() {
 	case controlplanev1.CheckLevel_CHECK_LEVEL_BASIC:
 		return k.basic(ctx)
@@ -104,7 +119,12 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 	if err != nil {
 		return reach.Unclear(0, "config: basic_target: %s", err)
 	}
-	conn, err := k.dialer.Tunnel(ctx, k.via, to)
+	var conn net.Conn
+	if k.BasicTarget == "" && k.via.Protocol == socks4 {
+		conn, err = k.dialer.Tunnel(ctx, k.via, unreachable)
+	} else {
+		conn, err = k.tunnel(ctx, to)
+	}
 	var e *upstream.Error
 	switch {
 	case err == nil:
@@ -112,8 +132,29 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 		return reach.Good(0, "tunnel established")
 	case errors.As(err, &e) && e.Target:
 		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))
+	case e != nil && e.Class == controlplanev1.ErrorClass_ERROR_CLASS_RESET && k.BasicTarget == "" && k.via.Absolute():
+		// Some proxies close the connection if a CONNECT host is unknown, but report that for a GET.
+		_, bad := k.get(ctx, &pluginv1.CheckRequest{Url: "http://" + to.Name + "/"})
+		if status := bad.GetStatus(); status == http.StatusNotFound || status >= 500 {
+			return reach.Good(0, fmt.Sprintf("the proxy accepts requests; it returned %d for an unknown host", status))
+		}
 	}
 	return failed(ctx, err)
+}
+
+// tunnel opens a tunnel through the proxy. Like the gateway, it resolves the name for a
+// SOCKS4 proxy, and sends a name without an IPv4 address in case the proxy supports SOCKS4A.
+func (k *check) tunnel(ctx context.Context, to target.Target) (net.Conn, error) {
+	if k.via.Protocol == socks4 && to.Name != "" {
+		resolver := cmp.Or[target.Resolver](k.dialer.Resolver, net.DefaultResolver)
+		if addresses, err := resolver.LookupNetIP(ctx, "ip4", to.Name+"."); err == nil && len(addresses) > 0 {
+			to = target.Target{Addr: addresses[0].Unmap(), Port: to.Port}
+			if err := k.policy.CheckTarget(to); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return k.dialer.Tunnel(ctx, k.via, to)
 }
 
 // failed says what an error comes to on the way through a proxy.

@@ -74,7 +74,7 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 	if absolute {
 		conn, err = k.dialer.Connect(ctx, k.via)
 	} else {
-		conn, err = k.dialer.Tunnel(ctx, k.via, to)
+		conn, err = k.tunnel(ctx, to)
 	}
 	if err != nil {
 		return a, failed(ctx, err)

@@ -13,6 +13,7 @@ type Worker struct {
 	Slots    int  // how many more proxies it may own
 	Draining int  // proxies being drained from it, whose slots will be free
 	Leaving  bool // it gets nothing and all it owns is drained
+	SOCKS4   bool // it supports SOCKS4 proxies
 }
 
 func (w *Worker) takes() bool { return !w.Leaving && w.Room > 0 && w.Slots > 0 }
@@ -28,6 +29,7 @@ type Upstream struct {
 
 	Unhealthy map[string][]string // the part of Owned that cannot carry traffic
 	Idle      bool                // no routing uses it, so it gets only the slots that others leave
+	SOCKS4    bool                // only workers with SOCKS4 may own these proxies
 }
 
 // Lack is how many of some owned proxies have to be drained.
@@ -47,6 +49,7 @@ const (
 	ReasonLeaving   = "the worker leaves"
 	ReasonReserve   = "for extraction"
 	ReasonRebalance = "another worker has too few"
+	reasonProtocol  = "the worker does not support SOCKS4"
 )
 
 // Decide shares free proxies out by free capacity, first between zones and then
@@ -110,6 +113,9 @@ func newSharing(workers []Worker, u Upstream) *sharing {
 	return s
 }
 
+// keeps reports whether a worker may own proxies of the upstream.
+func (s *sharing) keeps(w *Worker) bool { return !w.Leaving && (w.SOCKS4 || !s.SOCKS4) }
+
 func (s *sharing) assign(most int) (out []Assignment) {
 	shares := s.shares()
 	for _, id := range s.Free[:min(max(len(s.Free)-s.Keep, 0), max(most, 0))] {
@@ -163,8 +169,12 @@ func (s *sharing) drain(most int) (out []Departure) {
 		s.Draining++
 	}
 	for i := range s.workers {
-		for w := &s.workers[i]; w.Leaving && s.counts[w.ID] > 0 && len(out) < most; {
-			take(w, ReasonLeaving)
+		for w := &s.workers[i]; !s.keeps(w) && s.counts[w.ID] > 0 && len(out) < most; {
+			reason := reasonProtocol
+			if w.Leaving {
+				reason = ReasonLeaving
+			}
+			take(w, reason)
 		}
 	}
 	for _, l := range s.Lacks {
@@ -244,7 +254,7 @@ func (s *sharing) most(shares map[string]int, of map[string]bool) (best *Worker)
 func (s *sharing) shares() map[string]int {
 	all, room := 0, 0
 	for i := range s.workers {
-		if w := &s.workers[i]; w.Room > 0 && !w.Leaving {
+		if w := &s.workers[i]; w.Room > 0 && s.keeps(w) {
 			all += s.counts[w.ID]
 			room += w.Room
 		}
@@ -252,7 +262,7 @@ func (s *sharing) shares() map[string]int {
 	all += max(len(s.Free)-s.Keep, 0)
 	shares := map[string]int{}
 	for i := range s.workers {
-		if w := &s.workers[i]; w.Room > 0 && !w.Leaving && room > 0 {
+		if w := &s.workers[i]; w.Room > 0 && s.keeps(w) && room > 0 {
 			shares[w.ID] = all * w.Room / room
 		}
 	}

@@ -32,7 +32,9 @@ func setQuotas(workers []Worker, upstreams []*sharing) {
 		slots := w.Slots + w.Draining
 		var active, idle []claim
 		for j, s := range upstreams {
-			slots += s.counts[w.ID]
+			if slots += s.counts[w.ID]; !s.keeps(w) {
+				continue
+			}
 			c := claim{s, s.healthy(w) + max(len(s.Free)+s.Draining-s.Keep, 0)}
 			if half := (shares[j][w.ID] + 1) / 2; s.counts[w.ID] < half && !s.Idle { // other workers will give some up
 				c.demand = max(c.demand, s.healthy(w)+half-s.counts[w.ID])

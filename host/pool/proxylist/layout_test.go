@@ -136,7 +136,7 @@ func TestAmbiguousListsAreRejected(t *testing.T) {
 		"source.items":           {`{"a":["h:1"],"b":["h:2"]}`, `{"error":"bad token s3cret"}`},
 		"quote values":           {"ip,port,user,pass\nh,1,al,s3cret,x"},
 		"quotation mark":         {"ip,port,user,pass\nh,1,al,\"s3cret"},
-		"unsupported scheme":     {"192.0.2.1:80:socks4", "ip,port,type\nh,1,socks4"},
+		"unsupported scheme":     {"192.0.2.1:80:socks6", "ip,port,protocol\nh,1,vmess"},
 		"near line 2":            {"[\"h:1\",\ns3cret]"},
 		"export it as CSV":       {"PK\x03\x04"},
 	} {

@@ -21,7 +21,7 @@ const (
 )
 
 var (
-	errScheme      = errors.New("has an unsupported scheme (expected http, https, socks5 or socks5h)")
+	errScheme      = errors.New("has an unsupported scheme (expected http, https, socks5, socks5h, socks4 or socks4a)")
 	errAmbiguous   = errors.New("has an ambiguous field order; " + templateHint)
 	errCredentials = errors.New("has credentials: use secretRef, or a file or http source")
 	errEncoding    = errors.New("is not valid UTF-8; save the list as UTF-8")
@@ -29,6 +29,7 @@ var (
 	schemes = map[string]controlplanev1.Proxy_Protocol{
 		"http": controlplanev1.Proxy_PROTOCOL_HTTP, "https": controlplanev1.Proxy_PROTOCOL_HTTPS,
 		"socks5": controlplanev1.Proxy_PROTOCOL_SOCKS5, "socks5h": controlplanev1.Proxy_PROTOCOL_SOCKS5,
+		"socks4": controlplanev1.Proxy_PROTOCOL_SOCKS4, "socks4a": controlplanev1.Proxy_PROTOCOL_SOCKS4A,
 	}
 
 	addressFirst = regexp.MustCompile(`^((?:` + hostSyntax + `):\d+)[:@]([^:]*):(.*)$`)
@@ -56,6 +57,7 @@ func ParseLine(line string, inline bool) (Entry, error) {
 	for _, d := range decorations {
 		if err != nil && d.pattern.MatchString(line) {
 			e, err = parsePlain(d.pattern.ReplaceAllString(line, d.plain))
+			e.Scheme = e.Scheme && strings.Contains(line, "://")
 			break
 		}
 	}
@@ -83,7 +85,7 @@ func parsePlain(line string) (e Entry, err error) {
 		if e.Protocol, ok = schemes[strings.ToLower(scheme)]; !ok {
 			return e, errScheme
 		}
-		line = rest
+		line, e.Scheme = rest, true
 	}
 	p, err := detectOrder(line)
 	if err != nil {

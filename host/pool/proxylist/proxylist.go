@@ -16,6 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/sdk/worker/target"
+	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
 // Bounds of a list.
@@ -26,7 +27,8 @@ const (
 
 // Entry is one proxy of a list.
 type Entry struct {
-	Protocol   controlplanev1.Proxy_Protocol // unspecified: the line has no scheme
+	Protocol   controlplanev1.Proxy_Protocol // unspecified: neither the list nor the options name one
+	Scheme     bool                          // Protocol comes from a URL scheme; otherwise it is a hint
 	Host       string                        // a name in lower case, or an address in its usual spelling
 	Port       uint16
 	Credential secret.Credential // zero: the line has none
@@ -50,15 +52,10 @@ func (e Entry) Address() string { return net.JoinHostPort(e.Host, strconv.Itoa(i
 
 // String spells the entry without its credentials.
 func (e Entry) String() string {
-	switch e.Protocol {
-	case controlplanev1.Proxy_PROTOCOL_HTTP:
-		return "http://" + e.Address()
-	case controlplanev1.Proxy_PROTOCOL_HTTPS:
-		return "https://" + e.Address()
-	case controlplanev1.Proxy_PROTOCOL_SOCKS5:
-		return "socks5://" + e.Address()
+	if e.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED {
+		return e.Address()
 	}
-	return e.Address()
+	return upstream.Proxy{Protocol: e.Protocol, Host: e.Host, Port: e.Port}.String()
 }
 
 // Check says why no proxy may be where the entry is: on loopback, at a metadata
@@ -116,14 +113,20 @@ type Options struct {
 // Parse reads a list in any supported encoding and layout. It skips blank lines, comments
 // and header rows, and rejects duplicates. A problem with the whole list is reported for line 1.
 func Parse(list string, o Options) (entries []Entry, rejected []Rejected) {
+	r := Read(list, o)
+	return r.Entries, r.Rejected
+}
+
+// Read is Parse for callers that also report the [Reader.Layout].
+func Read(list string, o Options) *Reader {
 	r, err := NewReader(o)
 	if err == nil {
 		_, err = r.Add([]byte(list))
 	}
 	if err != nil {
-		return nil, []Rejected{{Line: 1, Reason: "the list " + err.Error()}}
+		return &Reader{Rejected: []Rejected{{Line: 1, Reason: "the list " + err.Error()}}}
 	}
-	return r.Entries, r.Rejected
+	return r
 }
 
 // ParseAll reads the lines of a list.

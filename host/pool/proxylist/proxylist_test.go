@@ -97,7 +97,7 @@ func TestBadLines(t *testing.T) {
 		{long + ":80", "63 bytes"},
 		{strings.Repeat("a.", 127) + "a:80", "255 bytes"},
 		{"ftp://h:80", "scheme"},
-		{"socks4://h:80", "scheme"},
+		{"socks6://h:80", "scheme"},
 		{"://h:80", "scheme"},
 		{"http://h:80/path", "port from 1 to 65535"},
 		{"http://h:80?x", "port from 1 to 65535"},

@@ -17,6 +17,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
 // A record holds the values of one proxy by field.
@@ -190,7 +191,8 @@ func chooseProtocol(offered string, preferred controlplanev1.Proxy_Protocol) (ch
 		if name == "socks" {
 			name = "socks5"
 		}
-		if p, ok := schemes[name]; ok && (err != nil || p == preferred) {
+		lastResort := chosen != preferred && upstream.Proxy{Protocol: chosen}.SOCKS4()
+		if p, ok := schemes[name]; ok && (err != nil || p == preferred || lastResort) {
 			chosen, err = p, nil
 		}
 	}

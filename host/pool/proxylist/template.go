@@ -15,6 +15,7 @@ const maxTemplate = 256
 type template struct {
 	fields    []string
 	delimiter string         // set if lines are CSV records
+	url       bool           // the protocol field is a URL scheme
 	pattern   *regexp.Regexp // otherwise: an optional scheme, then a group per field
 }
 
@@ -45,7 +46,7 @@ func parseTemplate(text string) (*template, error) {
 		if field != ignored && (CheckField(field) != nil || slices.Contains(t.fields, field)) {
 			return nil, fmt.Errorf("has an unknown or repeated field at position %d (allowed: _, %s)", i+1, fieldNames)
 		}
-		t.fields = append(t.fields, field)
+		t.fields, t.url = append(t.fields, field), t.url || field == fieldProtocol && separators[i+1] == "://"
 		pattern += "(" + cmp.Or(fieldSyntax[field], `.*?`) + ")" + regexp.QuoteMeta(separators[i+1])
 	}
 	if between := slices.Compact(separators); len(between) == 3 && between[0]+between[2] == "" {
@@ -85,5 +86,7 @@ func (r *Reader) applyTemplate(scheme string, values []string) (Entry, error) {
 	for i, field := range fields {
 		rec[field] = values[i]
 	}
-	return r.parseRecord(rec)
+	e, err := r.parseRecord(rec)
+	e.Scheme = e.Scheme || scheme != "" || r.template.url
+	return e, err
 }

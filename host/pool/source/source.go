@@ -35,6 +35,7 @@ type List struct {
 	Rejected []proxylist.Rejected
 	Dropped  int       // rejected lines beyond those in Rejected
 	Read     time.Time // when it was read, or found unchanged
+	Layout   string    // see proxylist.Reader.Layout
 }
 
 // Options are what sources share.
@@ -102,7 +103,9 @@ func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag stri
 	if slices.ContainsFunc(parsed.Entries, func(e proxylist.Entry) bool { return !e.Expires.IsZero() }) {
 		etag = "" // the same response gives another list later
 	}
-	list, err = r.take(parsed.Entries, parsed.Rejected, now)
+	if list, err = r.take(parsed.Entries, parsed.Rejected, now); err == nil {
+		list.Layout = parsed.Layout()
+	}
 	return list, etag, err
 }
 

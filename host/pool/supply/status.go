@@ -32,7 +32,7 @@ func (s *Supplier) Statuses() map[string]*controlplanev1.SourceStatus {
 		}
 		out := &controlplanev1.SourceStatus{}
 		if list := s.keeper.List(u.Name); list != nil {
-			out.ReadAt, out.RejectedLines = timestamppb.New(list.Read), rejectedLines(list)
+			out.ReadAt, out.RejectedLines, out.Layout = timestamppb.New(list.Read), rejectedLines(list), list.Layout
 			out.Accepted, out.Rejected = uint32(len(list.Entries)), uint32(len(list.Rejected)+list.Dropped)
 		}
 		for _, problem := range []string{st.Problem, strings.TrimPrefix(s.wrong[u.Name], "upstream "+u.Name+": "), s.wrong[u.SecretRef]} {

@@ -388,7 +388,7 @@ func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry, ids []
 	dropped := 0
 	for i, e := range all {
 		l := pool.Listed{
-			ID: ids[i], Protocol: protocolOf(u, e), Host: e.Host, Port: e.Port, SecretRef: u.SecretRef,
+			ID: ids[i], Protocol: protocolOf(u, e), Hint: !e.Scheme, Host: e.Host, Port: e.Port, SecretRef: u.SecretRef,
 			FromSource: true, Expires: e.Expires, Labels: new(e.Labels()),
 		}
 		if !e.Credential.IsZero() {

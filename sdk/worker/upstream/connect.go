@@ -97,13 +97,11 @@ func answerError(err error) error {
 // whatever the other side likes.
 func statusError(code int) *Error {
 	e := &Error{Stage: Handshake, Class: controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, Status: code}
-	switch code {
-	case http.StatusProxyAuthRequired, http.StatusUnauthorized: // tinyproxy sends the latter
+	if code == http.StatusProxyAuthRequired || code == http.StatusUnauthorized { // tinyproxy sends the latter
 		e.Class, e.Err = controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH, fmt.Errorf("the proxy rejected the credentials with status %d", code)
 		return e
-	case http.StatusNotFound, http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		e.Target = true
 	}
+	e.Target = code == http.StatusNotFound || code/100 == 5
 	e.Err = fmt.Errorf("the proxy rejected CONNECT with status %d", code)
 	return e
 }

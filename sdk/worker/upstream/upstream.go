@@ -1,4 +1,4 @@
-// Package upstream connects to targets through HTTP, HTTPS and SOCKS5 proxies. The gateway and
+// Package upstream connects to targets through HTTP, HTTPS and SOCKS proxies. The gateway and
 // the proxy probe both call it, so health checks use the same handshake as real traffic.
 //
 // The TCP dial and the handshake (TLS and the proxy's protocol) have separate timeouts. An
@@ -8,6 +8,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -46,7 +47,7 @@ const (
 type Error struct {
 	Stage  controlplanev1.Outcome_Stage
 	Class  controlplanev1.ErrorClass
-	Status int  // what the proxy answered: an HTTP status, or of SOCKS5 the reply's number; 0 = nothing
+	Status int  // what the proxy answered: an HTTP status, or a SOCKS reply code; 0 = nothing
 	Target bool // the proxy did its part, and says that it cannot reach the target
 	Local  bool // this machine's own fault: it says nothing about the proxy
 	Err    error
@@ -72,13 +73,16 @@ type Proxy struct {
 	Username, Password string // both empty = without credentials
 }
 
+var schemes = map[controlplanev1.Proxy_Protocol]string{
+	controlplanev1.Proxy_PROTOCOL_HTTP: "http", controlplanev1.Proxy_PROTOCOL_HTTPS: "https", controlplanev1.Proxy_PROTOCOL_SOCKS5: "socks5",
+	controlplanev1.Proxy_PROTOCOL_SOCKS4: "socks4", controlplanev1.Proxy_PROTOCOL_SOCKS4A: "socks4a",
+}
+
 // Of makes a Proxy of the contract's messages; c may be nil. The error names the field
 // that is wrong.
 func Of(p *controlplanev1.Proxy, c *controlplanev1.Credential) (Proxy, error) {
-	switch p.GetProtocol() {
-	case controlplanev1.Proxy_PROTOCOL_HTTP, controlplanev1.Proxy_PROTOCOL_HTTPS, controlplanev1.Proxy_PROTOCOL_SOCKS5:
-	default:
-		return Proxy{}, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got %s (%d)", p.GetProtocol(), p.GetProtocol())
+	if schemes[p.GetProtocol()] == "" {
+		return Proxy{}, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS, PROTOCOL_SOCKS5, PROTOCOL_SOCKS4 or PROTOCOL_SOCKS4A, got %s (%d)", p.GetProtocol(), p.GetProtocol())
 	}
 	to, err := target.ParseHost(p.GetHost())
 	if err != nil {
@@ -100,6 +104,10 @@ func (p Proxy) checkCredentials() error {
 		if p.Username == "" || len(p.Username) > maxSOCKS || len(p.Password) > maxSOCKS || p.Password == "" {
 			return errors.New("credential: SOCKS5 username and password must each be 1 to 255 bytes")
 		}
+	case p.SOCKS4():
+		if strings.Contains(p.Username, "\x00") {
+			return errors.New("credential: a SOCKS4 user ID must not contain a zero byte")
+		}
 	case strings.Contains(p.Username, ":"):
 		return errors.New("credential: an HTTP username must not contain a colon")
 	}
@@ -110,18 +118,7 @@ func (p Proxy) checkCredentials() error {
 func (p Proxy) Address() string { return net.JoinHostPort(p.Host, strconv.Itoa(int(p.Port))) }
 
 // String is the proxy without its credentials, for logs and errors.
-func (p Proxy) String() string {
-	scheme := "unknown"
-	switch p.Protocol {
-	case controlplanev1.Proxy_PROTOCOL_HTTP:
-		scheme = "http"
-	case controlplanev1.Proxy_PROTOCOL_HTTPS:
-		scheme = "https"
-	case controlplanev1.Proxy_PROTOCOL_SOCKS5:
-		scheme = "socks5"
-	}
-	return scheme + "://" + p.Address()
-}
+func (p Proxy) String() string { return cmp.Or(schemes[p.Protocol], "unknown") + "://" + p.Address() }
 
 // GoString is String.
 func (p Proxy) GoString() string { return p.String() }
@@ -136,7 +133,9 @@ func (p Proxy) Authorization() string {
 
 // Absolute reports whether requests for http:// targets go to this proxy in absolute
 // form, on a connection made by Connect, and not through a tunnel.
-func (p Proxy) Absolute() bool { return p.Protocol != controlplanev1.Proxy_PROTOCOL_SOCKS5 }
+func (p Proxy) Absolute() bool {
+	return p.Protocol != controlplanev1.Proxy_PROTOCOL_SOCKS5 && !p.SOCKS4()
+}
 
 // Dialer connects through proxies. The zero value is ready. Safe for concurrent use;
 // its fields are not changed once it is in use.
@@ -170,6 +169,9 @@ func (d *Dialer) Connect(ctx context.Context, p Proxy) (net.Conn, error) {
 // name if it has one. What the proxy has sent beyond its answer is read from the
 // connection first; where there is nothing of that, the connection is a *net.TCPConn, or
 // a *tls.Conn to an HTTPS proxy. The error is an *Error.
+//
+// A PROTOCOL_SOCKS4 proxy may not support names. Resolve the name first, and check the
+// address against the target policy.
 func (d *Dialer) Tunnel(ctx context.Context, p Proxy, to target.Target) (net.Conn, error) {
 	conn, err := d.dial(ctx, p)
 	if err != nil {
@@ -307,6 +309,8 @@ func (d *Dialer) shake(ctx context.Context, raw net.Conn, p Proxy, to *target.Ta
 	case err != nil || to == nil:
 	case p.Protocol == controlplanev1.Proxy_PROTOCOL_SOCKS5:
 		err = socks5(conn, p, *to)
+	case p.SOCKS4():
+		err = socks4(conn, p, *to)
 	default:
 		conn, err = connect(conn, p, *to)
 	}

@@ -170,7 +170,9 @@ func flagCompleter(a *cliapp.App, command, name string) completer {
 			return []string{"new", "available", "suspect", "unhealthy", "extracted", "expired"}
 		}
 	case name == "protocol":
-		return func(*cobra.Command, []string) []string { return []string{"http", "https", "socks5"} }
+		return func(*cobra.Command, []string) []string {
+			return []string{"http", "https", "socks5", "socks4", "socks4a"}
+		}
 	case name == "canary", name == "stable", name == "variant" && command != "demo-service":
 		return variantNames(a)
 	}

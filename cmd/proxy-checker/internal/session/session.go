@@ -249,7 +249,7 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	}
 	resp, err := api.RegisterChecker(limited, &controlplanev1.RegisterCheckerRequest{
 		CheckerId: s.config.CheckerID, InstanceId: s.config.InstanceID, Levels: s.config.Levels, MaxInFlight: uint32(s.config.MaxInFlight),
-		SupportedProtocolVersion: protocol, Probes: probes, Alarms: alarms,
+		SupportedProtocolVersion: protocol, Probes: probes, Alarms: alarms, DetectsProtocol: true,
 	})
 	if ctx.Err() == nil {
 		s.link.heard(err)
@@ -334,7 +334,7 @@ func (s *Session) check(ctx context.Context, t *controlplanev1.CheckTask) *contr
 			Timeout: durationpb.New(timeout), ExpectStatus: t.ExpectStatus, Service: t.Service, Variant: t.Variant, Labels: t.Labels,
 		})
 		o.Result, o.ErrorClass, o.Detail, o.Status = seen.Result, seen.ErrorClass, seen.Detail, seen.Status
-		o.LatencyMs, o.EgressIp = uint32(seen.Latency.Milliseconds()), ""
+		o.LatencyMs, o.EgressIp, o.Protocol = uint32(seen.Latency.Milliseconds()), "", seen.Protocol
 		if seen.EgressIP.IsValid() {
 			o.EgressIp = seen.EgressIP.String()
 		}
