@@ -120,6 +120,22 @@ func TestChartAcceptsHostSettings(t *testing.T) {
 	}
 }
 
+// The chart must not reject a spelling that the host accepts.
+func TestChartAcceptsEverySpelling(t *testing.T) {
+	render(t, "-f", writeFile(t, `host:
+  config:
+    audit: {keep: 2 Weeks, expire_after: "", maxEntries: 0, max_bytes: 0B, summary_interval: 0.5d}
+    checks: {interval: 100ms, timeout: 1m}
+    controlPlane: {maxMessageBytes: 4194304, keepalive: {time: 0h30m15s, timeout: +.5s}}
+    grpc: {max_connections: 1048576}
+    http: {allowed_hosts: [a.example, b.example], ops_listen: "[::1]:7603"}
+    identity: {renew_grace: 0, host_keys: "Yes", ttl: null}
+    log: {level: " DEBUG", json: true}
+    memory: {limit: 1.5gi}
+    plugins: {analysis: {mine: {deadline: 2 min, servers: [{url: "https://prometheus"}]}, other: null}}
+    store: embedded`))
+}
+
 func TestChartRejectsInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"host.replicas=2":               "requires redis.url",
@@ -137,6 +153,21 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		"host.config.identity.tll=5m":       "host.config.identity.tll is not a setting",
 		"host.config.store.redis.clustr=a":  "host.config.store.redis.clustr is not a setting",
 		"host.config.sesion.heartbeat=5s":   "host.config.sesion is not a setting",
+
+		"host.config.identity.ttl=60":                         "identity.ttl must be a duration from 1s to 24h",
+		"host.config.identity.ttl=1d1s":                       "identity.ttl must be a duration",
+		"host.config.identity.ttl=1M":                         "identity.ttl must be a duration",
+		"host.config.identity.ttl=5m!":                        "identity.ttl must be a duration",
+		"host.config.identity.ttl.a=5m":                       "identity.ttl must be a single value",
+		"host.config.identity=5m":                             "identity must be a mapping",
+		"host.config.memory.limit=512":                        "memory.limit must be a size from 64MiB",
+		"host.config.audit.maxEntries=99":                     "maxEntries must be an integer of at least 100",
+		"host.config.metrics.max_services=1.5":                "max_services must be an integer",
+		"host.config.log.level=verbose":                       "log.level must be one of",
+		"host.config.log.json=maybe":                          "log.json must be true or false",
+		"host.config.http.listen=7602":                        "http.listen must be HOST:PORT",
+		"host.config.plugins.probe.mine.requierd=true":        "plugins.probe.mine.requierd is not a setting",
+		"host.config.plugins.probe.mine.maxConcurrency=10000": "plugins.probe.mine.maxConcurrency must be an integer",
 
 		"extraAccounts[0].namespace=a,extraAccounts[0].service_account=b,extraAccounts[0].identity=web": "/extraAccounts/0/identity",
 	} {

@@ -61,7 +61,7 @@ host:
   # Additional DNS names and IP addresses for the hosts' certificates.
   sans: []
   # Merged into the host's configuration file. Write nested keys, not dotted ones.
-  # Helm checks only the names; a host with an invalid value does not start.
+  # Helm checks names, types and ranges; the host checks files and combinations when it starts.
   config:
     memory:
       limit: 768MiB  # leaves part of the container's limit for plugins

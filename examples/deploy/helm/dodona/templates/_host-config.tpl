@@ -37,17 +37,3 @@ store:
 {{- end }}
 {{- end }}
 {{- end }}
-
-{{/* Takes (list $ PREFIX SECTION). An unknown key would keep the hosts from starting. */}}
-{{- define "dodona.checkHostKeys" -}}
-{{- $root := first . }}
-{{- $known := print "\n" ($root.Files.Get "host-settings.txt" | replace "\r" "") }}
-{{- range $name, $value := last . }}
-{{- $key := print (index $ 1) $name }}
-{{- if contains (print "\n" $key ".") $known }}
-{{- if kindIs "map" $value }}{{ include "dodona.checkHostKeys" (list $root (print $key ".") $value) }}{{ end }}
-{{- else if not (contains (print "\n" $key "\n") $known) }}
-{{- fail (printf "host.config.%s is not a setting; the chart's host-settings.txt lists them" $key) }}
-{{- end }}
-{{- end }}
-{{- end }}

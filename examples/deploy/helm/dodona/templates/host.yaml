@@ -2,7 +2,7 @@
 {{- $name := include "dodona.name" . }}
 {{- $config := mergeOverwrite (include "dodona.hostConfig" . | fromYaml) (.Values.host.config | default dict) | toYaml }}
 {{- $settings := fromYaml $config }}
-{{- include "dodona.checkHostKeys" (list . "" $settings) }}
+{{- include "dodona.checkHostConfig" (list . $settings) }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-host") | dig "data" "dona.yaml" "{}" | fromYaml).trust_domain }}
 {{- if ne . $settings.trust_domain }}
 {{- fail (printf "trustDomain cannot change after the first install; set it to %s" .) }}
