@@ -75,6 +75,12 @@ host:
 controller:
   enabled: true
   variantLabel: dodona/variant
+  # Canaries from one Deployment, in the namespaces of services. Runs two replicas.
+  canary:
+    enabled: false
+    # Lets stable pods become ready while no controller runs. It is installed only if the
+    # cluster serves MutatingAdmissionPolicy; pass --api-versions to helm template.
+    admissionPolicy: true
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 

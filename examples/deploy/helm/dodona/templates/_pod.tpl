@@ -16,7 +16,7 @@ metadata:
   annotations: {{- toYaml $annotations | nindent 4 }}
 spec:
   serviceAccountName: {{ include "dodona.name" $root }}-{{ $component }}
-  automountServiceAccountToken: {{ has $component (list "host" "controller") }}
+  automountServiceAccountToken: {{ has $component (list "host" "controller" "ungate") }}
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 45 }}
   securityContext: {{- toYaml $root.Values.podSecurityContext | nindent 4 }}
@@ -146,4 +146,15 @@ volumeMounts:
 startupProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 2, failureThreshold: 150}
 livenessProbe: {httpGet: {path: /healthz, port: metrics}, timeoutSeconds: 5}
 readinessProbe: {httpGet: {path: /readyz, port: metrics}, timeoutSeconds: 5, periodSeconds: 5}
+{{- end }}
+
+{{- define "dodona.disruptionBudget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "dodona.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{- include "dodona.labels" . | nindent 6 }}
 {{- end }}

@@ -1,15 +1,30 @@
 {{- if .Values.controller.enabled }}
 {{- $this := list . "controller" }}
+{{- $canary := include "dodona.canary" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata: {{- include "dodona.metadata" $this | nindent 2 }}
 spec:
+  {{- if $canary }}
+  replicas: 2
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  {{- else }}
   replicas: 1
   strategy: {type: Recreate}
+  {{- end }}
   selector:
     matchLabels: {{- include "dodona.labels" $this | nindent 6 }}
   template:
     {{- include "dodona.pod" $this | nindent 4 }}
+      {{- if and $canary (not (hasKey .Values.controller "topologySpreadConstraints")) }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: {{- include "dodona.labels" $this | nindent 14 }}
+      {{- end }}
       containers:
         - name: controller
           ports:
@@ -19,6 +34,9 @@ spec:
           args:
             {{- include "dodona.enrollmentArgs" . | nindent 12 }}
             - --listen=:7610
+            {{- if $canary }}
+            - --canary
+            {{- end }}
             - {{ print "--variant-label=" .Values.controller.variantLabel | quote }}
             {{- range $service, $_ := .Values.services }}
             - --bind={{ .namespace }}/{{ $service }}
@@ -27,4 +45,8 @@ spec:
             - {name: enrollment, mountPath: /etc/dona/enrollment, readOnly: true}
       volumes:
         {{- include "dodona.volumes" $this | nindent 8 }}
+{{- if $canary }}
+---
+{{ include "dodona.disruptionBudget" $this }}
+{{- end }}
 {{- end }}

@@ -27,14 +27,7 @@ spec:
     {{- end }}
 {{- if gt (int $values.replicas) 1 }}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {{- include "dodona.metadata" $this | nindent 2 }}
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels: {{- include "dodona.labels" $this | nindent 6 }}
+{{ include "dodona.disruptionBudget" $this }}
 {{- end }}
 {{- end }}
 {{- end }}
