@@ -25,7 +25,8 @@ type attempt struct {
 	pick Pick
 	call flight.Call
 
-	cancel       context.CancelCauseFunc // nil unless the attempt can be aborted
+	ctx          attemptContext          // used if the request's context is a cancelNotifier
+	cancel       context.CancelCauseFunc // used otherwise, if the attempt can be aborted
 	upload       *upload                 // nil without a body, or with one in memory
 	grpcDeadline time.Time
 	connecting   atomic.Bool
@@ -79,8 +80,12 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	h, req, ctx := a.hop, a.req, a.req.Context()
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
 	if h.timeout > 0 || h.service.calls.Grace > 0 {
-		ctx, a.cancel = context.WithCancelCause(ctx)
 		a.call.Aborter = a
+		if _, ok := ctx.(cancelNotifier); ok {
+			a.ctx.Context, ctx = ctx, &a.ctx
+		} else {
+			ctx, a.cancel = context.WithCancelCause(ctx)
+		}
 	}
 	routes, kind := &h.service.calls.Routes, contentType(req.Header)
 	if isGRPC(kind) || isGRPCWeb(kind) {
@@ -118,7 +123,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 
 // Abort implements flight.Aborter.
 func (a *attempt) Abort(cause error) {
-	a.cancel(cause)
+	a.cancelContext(cause)
 	// Cancelling interrupts neither an upgraded connection nor a request body read.
 	switch {
 	case a.upgraded.Load():
@@ -131,9 +136,13 @@ func (a *attempt) Abort(cause error) {
 	}
 }
 
-func (a *attempt) releaseContext() {
+func (a *attempt) releaseContext() { a.cancelContext(nil) }
+
+func (a *attempt) cancelContext(cause error) {
 	if a.cancel != nil {
-		a.cancel(nil)
+		a.cancel(cause)
+	} else if a.ctx.Context != nil {
+		a.ctx.cancel(cause)
 	}
 }
 

@@ -12,11 +12,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
-const (
-	ingressConnectTimeout = 5 * time.Second // for the dial, and again for the TLS handshake
-	ingressIdleConns      = 1024            // per endpoint
-	ingressIdleTimeout    = 90 * time.Second
-)
+const ingressIdleConns = 1024 // per endpoint
 
 // ingressUpstream holds the connections to one service. Services do not share them,
 // because a TLS connection is verified for one service only.
@@ -40,27 +36,27 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	if config != nil {
 		u.scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, service), nil
 	}
-	http1 := ingressTransport(config, false)
-	http1.IdleConnTimeout = cmp.Or(i.config.IdleTimeout, ingressIdleTimeout)
-	u.http1, u.http2 = http1, ingressTransport(config, true)
+	newStandard := func(idle time.Duration) http.RoundTripper { return ingressTransport(config, idle) }
+	newPool := i.config.Plaintext
+	if config != nil {
+		newPool = nil
+	}
+	u.http1 = newReusePolicy(max(cmp.Or(i.config.IdleTimeout, defaultIdleTimeout), 0), newStandard, newPool)
+
+	http2 := ingressTransport(config, defaultIdleTimeout)
+	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}
+	http2.Protocols.SetHTTP2(config != nil)
+	http2.Protocols.SetUnencryptedHTTP2(config == nil)
+	u.http2 = http2
 	return u
 }
 
-func ingressTransport(config *tls.Config, http2 bool) *http.Transport {
-	var protocols http.Protocols
-	protocols.SetHTTP1(!http2)
-	protocols.SetHTTP2(http2 && config != nil)
-	protocols.SetUnencryptedHTTP2(http2 && config == nil)
-	return &http.Transport{
-		Protocols:           &protocols,
-		DialContext:         (&net.Dialer{Timeout: ingressConnectTimeout}).DialContext,
-		TLSClientConfig:     config.Clone(),
-		TLSHandshakeTimeout: ingressConnectTimeout,
-		MaxIdleConnsPerHost: ingressIdleConns,
-		IdleConnTimeout:     ingressIdleTimeout,
-		WriteBufferSize:     smallBuffer, // for headers; large bodies bypass it
-		DisableCompression:  true,
-	}
+func ingressTransport(config *tls.Config, idleTimeout time.Duration) *http.Transport {
+	t := direct(idleTimeout)
+	t.TLSClientConfig, t.TLSHandshakeTimeout = config.Clone(), connectTimeout
+	t.MaxIdleConnsPerHost, t.DisableCompression = ingressIdleConns, true
+	t.WriteBufferSize = smallBuffer // for headers; large bodies bypass it
+	return t
 }
 
 func (i *Ingress) closeIdleConnections() {
@@ -72,8 +68,8 @@ func (i *Ingress) closeIdleConnections() {
 		upstreams = map[string]*ingressUpstream{i.config.Service: i.only}
 	}
 	for _, u := range upstreams {
-		u.http1.(*http.Transport).CloseIdleConnections()
-		u.http2.(*http.Transport).CloseIdleConnections()
+		closeIdle(u.http1)
+		closeIdle(u.http2)
 	}
 }
 

@@ -2,7 +2,6 @@ package dona
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -13,7 +12,8 @@ type TransportConfig struct {
 	// Request returns the routing inputs for an HTTP request; nil = [FromContext] of its
 	// context. The transport adds the endpoints already tried.
 	Request func(*http.Request) Request
-	// Base sends the requests; nil = a new transport with a 5 s dial timeout and no HTTP proxy.
+	// Base sends the requests; nil = a new transport with a 5 s dial timeout and no HTTP proxy,
+	// which does not lose requests to endpoints that close idle connections without notice.
 	Base http.RoundTripper
 	// Timeout limits the wait for response headers, and for more of a body that is
 	// not a stream. Upload progress restarts it. It is checked every 100 ms and
@@ -41,23 +41,17 @@ func (c *Client) Transport(config TransportConfig) http.RoundTripper {
 	if config.Request == nil {
 		config.Request = func(r *http.Request) Request { return FromContext(r.Context()) }
 	}
-	if config.Base == nil {
-		config.Base = direct(false)
+	t := &transport{client: c, config: config, plain: config.Base}
+	if t.plain == nil {
+		t.plain = newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return direct(idle) }, nil)
 	}
-	return &transport{client: c, config: config}
-}
-
-// direct makes the transport to endpoints. asIs passes bodies on as they come.
-func direct(asIs bool) *http.Transport {
-	return &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
-		MaxIdleConnsPerHost: 64, IdleConnTimeout: 90 * time.Second, DisableCompression: asIs,
-	}
+	return t
 }
 
 type transport struct {
 	client *Client
 	config TransportConfig
+	plain  http.RoundTripper
 	https  sync.Map // *Service to its http.RoundTripper
 }
 
@@ -72,23 +66,26 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	h := &hop{service: t.client.Service(req.URL.Host), request: t.config.Request(req), timeout: t.config.Timeout, failure: t.config.Failure}
 	if req.URL.Scheme != "https" {
-		return h.send(t.config.Base, req)
+		return h.send(t.plain, req)
 	}
 	base, ok := t.https.Load(h.service)
 	if !ok {
-		base, _ = t.https.LoadOrStore(h.service, withServiceName(t.config.Base, h.service.name))
+		base, _ = t.https.LoadOrStore(h.service, t.newHTTPS(h.service.name))
 	}
 	return h.send(base.(http.RoundTripper), req)
 }
 
+func (t *transport) newHTTPS(service string) http.RoundTripper {
+	if t.config.Base != nil {
+		return withServiceName(t.config.Base, service)
+	}
+	return newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return withServiceName(direct(idle), service) }, nil)
+}
+
 // CloseIdleConnections closes those of the base, for http.Client.
 func (t *transport) CloseIdleConnections() {
-	if base, ok := t.config.Base.(interface{ CloseIdleConnections() }); ok {
-		base.CloseIdleConnections()
-	}
+	closeIdle(t.plain)
 	for _, base := range t.https.Range {
-		if s, ok := base.(*serviceTLS); ok {
-			s.byName.CloseIdleConnections()
-		}
+		closeIdle(base.(http.RoundTripper))
 	}
 }

@@ -77,3 +77,8 @@ func (s *serviceTLS) RoundTrip(req *http.Request) (*http.Response, error) {
 	s.exceptions[req.URL.Host] = !exception
 	return resp, nil
 }
+
+func (s *serviceTLS) CloseIdleConnections() {
+	s.byAddress.CloseIdleConnections()
+	s.byName.CloseIdleConnections()
+}

@@ -1,0 +1,121 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/cmd/internal/socket"
+)
+
+const (
+	connectTimeout = 5 * time.Second
+	maxIdle        = 1024 // connections per endpoint
+	sweepInterval  = time.Second
+)
+
+var epoch = time.Now()
+
+func init() {
+	Transports = func(idleTimeout time.Duration) http.RoundTripper {
+		return &transport{idleTimeout: idleTimeout, idle: map[string][]*conn{}}
+	}
+}
+
+// transport pools connections by address, and uses the most recent one first.
+type transport struct {
+	idleTimeout time.Duration // 0 = no reuse
+
+	mu      sync.Mutex
+	idle    map[string][]*conn
+	sweeper *time.Timer // nil while idle is empty
+}
+
+type conn struct {
+	*socket.Conn
+	address   string
+	abort     func()        // closes it; stored so that a request does not allocate it
+	idleSince time.Duration // since epoch; 0 = never idle
+}
+
+func dial(ctx context.Context, address string) (*conn, error) {
+	tcp, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	adopted, ok := socket.Adopt(tcp).(*socket.Conn)
+	if !ok {
+		_ = tcp.Close()
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot register the socket; check the open file limit")}
+	}
+	return &conn{Conn: adopted, address: address, abort: func() { _ = adopted.Close() }}, nil
+}
+
+// take returns an idle connection that is still open, or nil. Unless the request can be
+// replayed, it spends a system call to be sure.
+func (t *transport) take(address string, replayable bool) *conn {
+	for {
+		t.mu.Lock()
+		list := t.idle[address]
+		if len(list) == 0 {
+			t.mu.Unlock()
+			return nil
+		}
+		last := len(list) - 1
+		c := list[last]
+		list[last], t.idle[address] = nil, list[:last]
+		t.mu.Unlock()
+		if !t.expired(c) && (replayable && c.Drained() || c.Quiet()) {
+			return c
+		}
+		c.abort()
+	}
+}
+
+func (t *transport) expired(c *conn) bool { return time.Since(epoch)-c.idleSince >= t.idleTimeout }
+
+func (t *transport) put(c *conn) {
+	c.idleSince = time.Since(epoch)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	list := t.idle[c.address]
+	if len(list) >= maxIdle {
+		c.abort()
+		return
+	}
+	t.idle[c.address] = append(list, c)
+	if t.sweeper == nil {
+		t.sweeper = time.AfterFunc(sweepInterval, func() { t.closeIdle(t.expired) })
+	}
+}
+
+// CloseIdleConnections closes the connections that are not in use.
+func (t *transport) CloseIdleConnections() { t.closeIdle(func(*conn) bool { return true }) }
+
+// closeIdle closes the selected connections, and those that the endpoint has closed.
+func (t *transport) closeIdle(selected func(*conn) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for address, list := range t.idle {
+		t.idle[address] = slices.DeleteFunc(list, func(c *conn) bool {
+			unusable := selected(c) || !c.Drained() && !c.Quiet()
+			if unusable {
+				c.abort()
+			}
+			return unusable
+		})
+		if len(t.idle[address]) == 0 {
+			delete(t.idle, address)
+		}
+	}
+	if len(t.idle) > 0 {
+		t.sweeper.Reset(sweepInterval)
+	} else if t.sweeper != nil {
+		t.sweeper.Stop()
+		t.sweeper = nil
+	}
+}
