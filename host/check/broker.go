@@ -72,6 +72,7 @@ type Sighting struct {
 	Reason string // for people
 
 	EgressIP string
+	Protocol controlplanev1.Proxy_Protocol // detected; 0 = the task's
 }
 
 // Effect is what follows from an observation for the tasks.

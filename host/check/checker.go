@@ -148,7 +148,7 @@ func (c *Checker) check(ctx context.Context, t Task) Report {
 		if r.Subject.EgressIP = ""; o.EgressIP.IsValid() {
 			r.Subject.EgressIP = o.EgressIP.String()
 		}
-		r.Result, r.ErrorClass, r.Detail, r.Status, r.Latency = o.Result, o.ErrorClass, o.Detail, o.Status, o.Latency
+		r.Result, r.ErrorClass, r.Detail, r.Status, r.Latency, r.Protocol = o.Result, o.ErrorClass, o.Detail, o.Status, o.Latency, o.Protocol
 		if err != nil {
 			r.Result = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 			if r.Detail == "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
 // Task is one check that a checker holds.
@@ -370,6 +371,15 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 			return nil, false, deleteCheck(c.tx, p, t)
 		}
 	}
+	legacy := c.own.Outside && !c.own.DetectsProtocol
+	if legacy && (upstream.Proxy{Protocol: give.Proxy.GetProtocol()}).SOCKS4() {
+		if slices.Contains(t.Tried, c.Checker) {
+			return nil, true, nil
+		}
+		t.Tried = append(t.Tried, c.Checker) // other checkers need not wait for this one
+		return nil, true, saveCheck(c.tx, p, t)
+	}
+	t.HintOnly = legacy && give.Proxy.GetProtocolHint()
 	if t.Token != "" {
 		c.metrics.expired.Inc()
 	}

@@ -46,7 +46,7 @@ func Brake(r Rules, sinceMs int64, targets int, began []int64, now int64) int64 
 // observe counts an observation of a Reducer's task and has the plane decide.
 func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p place, t *statev1.Check, o Observation, r Report) (Effect, error) {
 	g, rules := group{p.plane, p.scope}, b.o.Rules.every(t.EveryMs)
-	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP}
+	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP, Protocol: r.Protocol}
 	s.Counts = (o.Result == success || o.Result == failure) && o.IssuedMs >= t.GetHealth().GetIssuedMs()
 	s.Good = o.Result == success
 	s.Reason = reason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})

@@ -31,6 +31,8 @@ type Registration struct {
 	Probes   []string
 	Window   uint32 // tasks that it wants to hold at once
 	Alarm    string // problems with its plugins; empty = none
+
+	DetectsProtocol bool // it supports protocol hints and SOCKS4
 }
 
 // Register lets a checker outside the hosts take tasks, and returns how many it may
@@ -60,7 +62,7 @@ func (b *Broker) Register(ctx context.Context, r Registration) (window uint32, e
 		// It is there once it asks for tasks.
 		own.UntilMs = max(own.UntilMs, tx.Now().UnixMilli())
 		own.Outside, own.InstanceId, own.Window, own.Levels, own.Probes = true, r.Instance, window, r.Levels, r.Probes
-		own.Alarm = r.Alarm
+		own.Alarm, own.DetectsProtocol = r.Alarm, r.DetectsProtocol
 		if err := store.Save(tx, checkerKey(r.Checker), &own); err != nil {
 			return err
 		}

@@ -24,6 +24,7 @@ type Report struct {
 	Detail           string // one line
 	Status           uint32
 	Latency          time.Duration
+	Protocol         controlplanev1.Proxy_Protocol // detected; 0 = the task's
 }
 
 // Name is the name of the task that the report speaks of; empty when that was none.
@@ -124,6 +125,9 @@ func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Rep
 		return nil, refusedGone, nil
 	}
 	t, err := loadCheck(tx, p)
+	if t.GetHintOnly() && r.Result == failure { // the hint may be wrong
+		r.Result = inconclusive
+	}
 	switch {
 	case err != nil:
 		return nil, "", err
@@ -201,6 +205,7 @@ func sameFact(seen *statev1.CheckSeen, r Report) bool {
 func misfit(t *statev1.Check, r Report) string {
 	_, result := results[r.Result]
 	_, class := controlplanev1.ErrorClass_name[int32(r.ErrorClass)]
+	_, protocol := controlplanev1.Proxy_Protocol_name[int32(r.Protocol)]
 	level := t.Level
 	if level == controlplanev1.CheckLevel_CHECK_LEVEL_UNSPECIFIED {
 		level = basic
@@ -218,7 +223,7 @@ func misfit(t *statev1.Check, r Report) string {
 		return refusedLevel
 	case s.Routing != routing, s.URL != url, s.EgressIP != "" && level != egress:
 		return refusedTarget
-	case !result, !class, r.Status != 0 && (r.Status < 100 || r.Status > 599), s.EgressIP != "" && bad != nil:
+	case !result, !class, !protocol, r.Status != 0 && (r.Status < 100 || r.Status > 599), s.EgressIP != "" && bad != nil:
 		return refusedResult
 	}
 	return ""

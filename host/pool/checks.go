@@ -251,6 +251,11 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 	if u == nil || proxy == nil || !checked(proxy.State) {
 		return check.Effect{Gone: true}, nil
 	}
+	if o.Good && proxy.ProtocolHint {
+		if err := confirmProtocol(tx, proxy, o.Protocol); err != nil {
+			return check.Effect{}, err
+		}
+	}
 	before := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
 	if err := loadSoft(tx, healthKey(proxy.Id), before.Health); err != nil {
 		return check.Effect{}, err

@@ -100,7 +100,7 @@ func checkExtract(req *controlplanev1.ExtractRequest) error {
 		return refusal.Field("count", "must be between 1 and %d, got %d", limits.ExtractedAtOnce, req.Count)
 	}
 	if _, known := controlplanev1.Proxy_Protocol_name[int32(req.Protocol)]; !known {
-		return refusal.Field("protocol", "must be HTTP, HTTPS, SOCKS5 or unset, got %d", req.Protocol)
+		return refusal.Field("protocol", "must be HTTP, HTTPS, SOCKS5, SOCKS4, SOCKS4A or unset, got %d", req.Protocol)
 	}
 	if d := req.MinRemaining; d != nil && (!d.IsValid() || d.AsDuration() < 0 || d.AsDuration() > poolconfig.Most) {
 		return refusal.Field("min_remaining", "must be between 0 and %s, got %s", poolconfig.Most, d.AsDuration())
@@ -265,7 +265,7 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 
 // give extracts one proxy, if it may.
 func (x *extraction) give(tx store.Tx, u *poolconfig.Upstream, s *statev1.ProxyState, until int64, out *statev1.Extraction) error {
-	if len(out.Proxies) == int(x.req.Count) || x.req.Protocol != controlplanev1.Proxy_PROTOCOL_UNSPECIFIED && s.Protocol != x.req.Protocol {
+	if len(out.Proxies) == int(x.req.Count) || x.req.Protocol != controlplanev1.Proxy_PROTOCOL_UNSPECIFIED && protocolOf(s) != x.req.Protocol {
 		return nil
 	}
 	version, err := credentialVersion(tx, s.SecretRef)

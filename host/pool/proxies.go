@@ -24,9 +24,9 @@ import (
 // is not configured any more.
 func message(s *statev1.ProxyState, u *poolconfig.Upstream, credentialVersion uint32) *controlplanev1.Proxy {
 	m := &controlplanev1.Proxy{
-		ProxyId: s.Id, Upstream: s.Upstream, Protocol: s.Protocol, Host: s.Host, Port: s.Port, SecretRef: s.SecretRef, CredentialVersion: credentialVersion,
+		ProxyId: s.Id, Upstream: s.Upstream, Protocol: protocolOf(s), Host: s.Host, Port: s.Port, SecretRef: s.SecretRef, CredentialVersion: credentialVersion,
 		ExpiresAt: timestamppb.New(time.UnixMilli(s.ExpiresMs)), UsableUntil: timestamppb.New(time.UnixMilli(s.UsableMs)),
-		AssignmentEpoch: s.AssignmentEpoch, Health: ownership.Health(s.State), DeniedRoutings: s.DeniedRoutings, Capacity: 1,
+		AssignmentEpoch: s.AssignmentEpoch, Health: ownership.Health(s.State), DeniedRoutings: s.DeniedRoutings, Capacity: 1, ProtocolHint: s.ProtocolHint,
 	}
 	if u != nil {
 		m.Capacity, m.Labels = u.CapacityPerProxy, mergeLabels(u.Labels, s.Labels)

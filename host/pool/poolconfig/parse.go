@@ -18,8 +18,8 @@ import (
 // The words of the document's enumerations, each list in the order of the values
 // beside it.
 var (
-	protocolWords  = []string{"http", "https", "socks5"}
-	protocolValues = []controlplanev1.Proxy_Protocol{controlplanev1.Proxy_PROTOCOL_HTTP, controlplanev1.Proxy_PROTOCOL_HTTPS, controlplanev1.Proxy_PROTOCOL_SOCKS5}
+	protocolWords  = []string{"http", "https", "socks5", "socks4", "socks4a"}
+	protocolValues = []controlplanev1.Proxy_Protocol{controlplanev1.Proxy_PROTOCOL_HTTP, controlplanev1.Proxy_PROTOCOL_HTTPS, controlplanev1.Proxy_PROTOCOL_SOCKS5, controlplanev1.Proxy_PROTOCOL_SOCKS4, controlplanev1.Proxy_PROTOCOL_SOCKS4A}
 
 	unavailableWords  = []string{"fail", "wait", "direct"}
 	unavailableValues = []controlplanev1.OnUnavailable{controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT, controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT}

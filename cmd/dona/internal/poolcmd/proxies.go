@@ -211,6 +211,7 @@ use a file source or "dona pool serve" for it.`,
 var protocols = map[string]controlplanev1.Proxy_Protocol{
 	"": controlplanev1.Proxy_PROTOCOL_UNSPECIFIED, "http": controlplanev1.Proxy_PROTOCOL_HTTP,
 	"https": controlplanev1.Proxy_PROTOCOL_HTTPS, "socks5": controlplanev1.Proxy_PROTOCOL_SOCKS5,
+	"socks4": controlplanev1.Proxy_PROTOCOL_SOCKS4, "socks4a": controlplanev1.Proxy_PROTOCOL_SOCKS4A,
 }
 
 func extractCommand(a *cliapp.App) *cobra.Command {
@@ -233,7 +234,7 @@ the same result for 24 hours. Without --key, a key is generated and included in 
 			}
 			p, ok := protocols[protocol]
 			if !ok {
-				return cliapp.Usagef("--protocol must be http, https or socks5, got %s", limits.Quote(protocol))
+				return cliapp.Usagef("--protocol must be http, https, socks5, socks4 or socks4a, got %s", limits.Quote(protocol))
 			}
 			request.Protocol = p
 			if request.Count == 0 || request.Count > 100 {
@@ -264,7 +265,7 @@ the same result for 24 hours. Without --key, a key is generated and included in 
 	fl.StringVar(&request.Upstream, "upstream", "", "upstream to extract from")
 	fl.StringVar(&request.Routing, "routing", "", "routing whose upstreams to extract from")
 	fl.Uint32Var(&request.Count, "count", 1, "number of proxies, 1 to 100")
-	fl.StringVar(&protocol, "protocol", "", "filter by protocol: http, https or socks5")
+	fl.StringVar(&protocol, "protocol", "", "filter by protocol: http, https, socks5, socks4 or socks4a")
 	fl.DurationVar(&remaining, "min-remaining", 0, "minimum remaining lifetime")
 	fl.StringArrayVar(&labels, "label", nil, "filter by NAME=VALUE; may be repeated")
 	fl.StringVar(&request.IdempotencyKey, "key", "", "idempotency key; reuse it to retry an extraction")

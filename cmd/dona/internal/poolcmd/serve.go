@@ -66,7 +66,7 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 	fl.DurationVar(&o.BanDuration, "ban-duration", 0, "how long a banned proxy is suspended (default: the ejection backoff)")
 	fl.DurationVar(&o.ProxyTimeout, "proxy-timeout", 0, "timeout for each of dial, handshake and response headers (default: the gateway's)")
 	fl.Uint32Var(&o.Capacity, "capacity", 64, "concurrent requests per proxy")
-	fl.StringVar(&o.Protocol, "protocol", "http", "http, https or socks5, for proxies listed without a scheme")
+	fl.StringVar(&o.Protocol, "protocol", "http", "protocol to try first for proxies listed without a scheme: http, https, socks5, socks4 or socks4a")
 	fl.StringVar(&o.ProxyAuth, "proxy-auth", "", "USER:PASSWORD for proxies listed without credentials")
 	fl.StringVar(&o.Template, "template", "", "field order of an ambiguous list, such as user:pass:host:port")
 	fl.StringArrayVar(&o.Headers, "header", nil, "'NAME: VALUE' to send with requests for the list; may be repeated")

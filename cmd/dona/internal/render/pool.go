@@ -156,6 +156,7 @@ func Source(u *controlplanev1.UpstreamAvailability) (lines []string) {
 	if source.GetReadAt() != nil {
 		lines = append(lines, fmt.Sprintf("%s: %d accepted, %d rejected", name, source.GetAccepted(), source.GetRejected()))
 	}
+	lines = appendLayout(lines, source.GetLayout())
 	for _, line := range source.GetRejectedLines() {
 		lines = append(lines, "  "+Clean(line))
 	}
@@ -166,6 +167,13 @@ func Source(u *controlplanev1.UpstreamAvailability) (lines []string) {
 		lines = append(lines, name+": "+Clean(problem))
 	}
 	return lines
+}
+
+func appendLayout(lines []string, layout string) []string {
+	if layout == "" {
+		return lines
+	}
+	return append(lines, "  layout: "+Clean(layout))
 }
 
 // DrainLine says in one line how far a drain is.
@@ -185,6 +193,7 @@ func DrainLine(d *controlplanev1.DrainTicket) string {
 // Import says what an import did.
 func Import(r *controlplanev1.ImportProxiesResponse) []string {
 	lines := []string{fmt.Sprintf("%d added, %d refreshed, %d rejected", r.GetAdded(), r.GetRefreshed(), RejectedLines(r))}
+	lines = appendLayout(lines, r.GetLayout())
 	for _, text := range r.GetRejected() {
 		lines = append(lines, "  "+Clean(text))
 	}
