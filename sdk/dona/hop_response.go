@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -62,6 +63,9 @@ func (a *attempt) Read(p []byte) (int, error) {
 		a.call.Blocked(true)
 	}
 	n, err := a.body.Read(p)
+	if err != nil && a.resetEndsRejection(err) {
+		err = io.EOF
+	}
 	eof := err == io.EOF //nolint:errorlint // a wrapped EOF is a broken connection
 	if err == nil || eof && n > 0 {
 		a.call.Blocked(false)
@@ -92,6 +96,14 @@ func (a *attempt) Read(p []byte) (int, error) {
 	}
 	a.releaseContext()
 	return n, err
+}
+
+// resetEndsRejection reports whether err is the regular end of an error response that lasts
+// until its connection closes. Closing with an unread upload resets the connection.
+func (a *attempt) resetEndsRejection(err error) bool {
+	r := a.resp
+	return hasBody(a.req) && r.StatusCode >= http.StatusBadRequest && r.ProtoMajor == 1 &&
+		r.ContentLength < 0 && len(r.TransferEncoding) == 0 && errors.Is(err, syscall.ECONNRESET)
 }
 
 func (a *attempt) Close() error {

@@ -36,12 +36,11 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	if config != nil {
 		u.scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, service), nil
 	}
-	newStandard := func(idle time.Duration) http.RoundTripper { return ingressTransport(config, idle) }
 	newPool := i.config.Plaintext
-	if config != nil {
-		newPool = nil
+	if newPool == nil || config != nil {
+		newPool = func(idle time.Duration) http.RoundTripper { return ingressTransport(config, idle) }
 	}
-	u.http1 = newReusePolicy(max(cmp.Or(i.config.IdleTimeout, defaultIdleTimeout), 0), newStandard, newPool)
+	u.http1 = newReusePolicy(max(cmp.Or(i.config.IdleTimeout, defaultIdleTimeout), 0), newPool)
 
 	http2 := ingressTransport(config, defaultIdleTimeout)
 	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}

@@ -43,7 +43,7 @@ func (c *Client) Transport(config TransportConfig) http.RoundTripper {
 	}
 	t := &transport{client: c, config: config, plain: config.Base}
 	if t.plain == nil {
-		t.plain = newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return direct(idle) }, nil)
+		t.plain = newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return direct(idle) })
 	}
 	return t
 }
@@ -79,7 +79,7 @@ func (t *transport) newHTTPS(service string) http.RoundTripper {
 	if t.config.Base != nil {
 		return withServiceName(t.config.Base, service)
 	}
-	return newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return withServiceName(direct(idle), service) }, nil)
+	return newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return withServiceName(direct(idle), service) })
 }
 
 // CloseIdleConnections closes those of the base, for http.Client.

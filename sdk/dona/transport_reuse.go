@@ -32,7 +32,7 @@ const (
 // requests share connections that have been idle for less than briefIdle.
 type reusePolicy struct {
 	pooled, brief, single http.RoundTripper
-	newStandard           func(idleTimeout time.Duration) http.RoundTripper // of net/http
+	newPool               func(idleTimeout time.Duration) http.RoundTripper
 
 	mu        sync.Mutex
 	trials    map[string]*reuseTrial // by address
@@ -41,18 +41,14 @@ type reusePolicy struct {
 
 type reuseTrial struct{ next, passedUntil time.Time }
 
-// newReusePolicy builds its pools with newPool, or with newStandard if that is nil. An
-// idleTimeout of 0 disables reuse, here and in both functions.
-func newReusePolicy(idleTimeout time.Duration, newStandard, newPool func(time.Duration) http.RoundTripper) http.RoundTripper {
-	if newPool == nil {
-		newPool = newStandard
-	}
+// newReusePolicy builds its pools with newPool. An idleTimeout of 0 disables reuse, in both.
+func newReusePolicy(idleTimeout time.Duration, newPool func(time.Duration) http.RoundTripper) http.RoundTripper {
 	if idleTimeout == 0 {
 		return newPool(0)
 	}
 	return &reusePolicy{
 		pooled: newPool(idleTimeout), brief: newPool(min(idleTimeout, briefIdle)), single: newPool(0),
-		newStandard: newStandard, trials: map[string]*reuseTrial{},
+		newPool: newPool, trials: map[string]*reuseTrial{},
 	}
 }
 
@@ -97,15 +93,15 @@ func (p *reusePolicy) state(address string) (due *reuseTrial, passed bool) {
 }
 
 // tryOut sends a request on a connection that nothing else will use, and later checks whether
-// it is still open. net/http closes an idle connection as soon as the endpoint does.
+// it is still open.
 func (p *reusePolicy) tryOut(req *http.Request, t *reuseTrial) (*http.Response, error) {
-	transport := p.newStandard(trialValidity)
+	transport := p.newPool(trialValidity)
 	var conn net.Conn
 	conclude := func() {
 		defer closeIdle(transport)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if t.passedUntil = (time.Time{}); conn.SetDeadline(time.Time{}) == nil {
+		if t.passedUntil = (time.Time{}); stillOpen(conn) {
 			t.passedUntil = time.Now().Add(trialValidity)
 		}
 	}
@@ -113,6 +109,14 @@ func (p *reusePolicy) tryOut(req *http.Request, t *reuseTrial) (*http.Response, 
 		GotConn:     func(info httptrace.GotConnInfo) { conn = info.Conn },
 		PutIdleConn: func(error) { time.AfterFunc(trialDuration, conclude) },
 	})))
+}
+
+// stillOpen reports whether the endpoint has left an idle connection open.
+func stillOpen(conn net.Conn) bool {
+	if c, ok := conn.(interface{ Quiet() bool }); ok { // from the transport of dona proxy
+		return c.Quiet()
+	}
+	return conn != nil && conn.SetDeadline(time.Time{}) == nil // net/http closes it when the endpoint does
 }
 
 func (p *reusePolicy) CloseIdleConnections() {

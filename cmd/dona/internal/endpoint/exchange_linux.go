@@ -22,8 +22,9 @@ const maxHeadBytes = 10 << 20
 // exchange is one request on one connection. It is also the response body.
 type exchange struct {
 	transport *transport
-	conn      *conn   // nil once it is closed or idle again
-	upload    *upload // nil without a request body
+	conn      *conn                  // nil once it is closed or idle again
+	upload    *upload                // nil without a request body
+	trace     *httptrace.ClientTrace // looked up only for a new connection, where that costs little
 	notifier  notifier
 	stop      func() bool // of context.AfterFunc, if there is no notifier
 
@@ -38,6 +39,8 @@ type exchange struct {
 // notifier is a context that reports its end without a channel or a goroutine.
 type notifier interface{ OnCancel(func()) }
 
+var chunked = []string{"chunked"}
+
 var exchanges = sync.Pool{New: func() any { return &exchange{header: http.Header{}} }}
 
 // RoundTrip implements http.RoundTripper, with a stricter contract: one goroutine reads the
@@ -49,39 +52,48 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err == nil {
 		c = t.take(req.URL.Host, replayable)
 	}
-	for ; err == nil; c = nil {
-		if c == nil {
-			if c, err = dial(req.Context(), req.URL.Host); err != nil {
-				break
-			}
-		}
-		x := exchanges.Get().(*exchange)
-		x.begin(req.Context(), t, c)
-		if err = x.send(req); err == nil {
-			if err = x.reader.Await(); err == nil {
-				return x.receive(req)
-			}
-		}
-		x.finish(false)
-		switch {
-		case x.upload != nil: // it closes the body
+	if c != nil {
+		x := t.begin(req.Context(), c)
+		if err = x.call(req); err == nil {
+			return x.receive(req)
+		} else if !replayable || req.Context().Err() != nil {
 			return nil, err
-		case c.idleSince != 0 && req.Context().Err() == nil && (replayable || untouched(err)):
-			err = nil // the endpoint had closed the idle connection
 		}
+		err = nil // the endpoint had closed the idle connection
 	}
-	if hasBody(req) {
-		_ = req.Body.Close()
+	if err == nil {
+		c, err = dial(req.Context(), req.URL.Host)
 	}
-	return nil, err
+	if err != nil {
+		if hasBody(req) {
+			_ = req.Body.Close()
+		}
+		return nil, err
+	}
+	x := t.begin(req.Context(), c)
+	if x.trace = httptrace.ContextClientTrace(req.Context()); x.trace != nil && x.trace.GotConn != nil {
+		x.trace.GotConn(httptrace.GotConnInfo{Conn: c})
+	}
+	if err := x.call(req); err != nil {
+		return nil, err
+	}
+	return x.receive(req)
 }
 
-func untouched(err error) bool {
-	var broken *wire.Broken
-	return errors.As(err, &broken) && broken.Untouched
+// call sends the request and waits for the first byte of the response.
+func (x *exchange) call(req *http.Request) error {
+	err := x.send(req)
+	if err == nil {
+		err = x.reader.Await()
+	}
+	if err != nil {
+		x.finish(false)
+	}
+	return err
 }
 
-func (x *exchange) begin(ctx context.Context, t *transport, c *conn) {
+func (t *transport) begin(ctx context.Context, c *conn) *exchange {
+	x := exchanges.Get().(*exchange)
 	x.transport, x.conn = t, c
 	x.reader.Reset(c.Conn)
 	if x.notifier, _ = ctx.(notifier); x.notifier != nil {
@@ -89,6 +101,7 @@ func (x *exchange) begin(ctx context.Context, t *transport, c *conn) {
 	} else {
 		x.stop = context.AfterFunc(ctx, c.abort)
 	}
+	return x
 }
 
 // finish returns the connection to the pool, or closes it.
@@ -105,10 +118,13 @@ func (x *exchange) finish(complete bool) {
 		complete = false
 	}
 	reusable := complete && !x.response.Close && x.transport.idleTimeout > 0 && len(x.reader.Buffered()) == 0
-	if x.reader.Release(); reusable && x.upload.sent() {
-		x.transport.put(c)
-	} else {
+	if x.reader.Release(); !reusable || !x.upload.sent() {
 		c.abort()
+		return
+	}
+	x.transport.put(c)
+	if x.trace != nil && x.trace.PutIdleConn != nil {
+		x.trace.PutIdleConn(nil)
 	}
 }
 
@@ -171,7 +187,7 @@ func (x *exchange) readHead(req *http.Request) (*http.Response, error) {
 	case 0:
 		x.response.Body = http.NoBody
 	case wire.Chunked:
-		x.response.Trailer = announcedTrailers(x.header)
+		x.response.TransferEncoding, x.response.Trailer = chunked, announcedTrailers(x.header)
 	}
 	return &x.response, nil
 }
@@ -218,7 +234,7 @@ func (x *exchange) releaseBuffer() {
 
 func (x *exchange) Close() error {
 	x.finish(false)
-	x.upload, x.notifier, x.stop, x.response = nil, nil, nil, http.Response{}
+	x.upload, x.trace, x.notifier, x.stop, x.response = nil, nil, nil, nil, http.Response{}
 	exchanges.Put(x)
 	return nil
 }

@@ -39,7 +39,7 @@ type conn struct {
 	*socket.Conn
 	address   string
 	abort     func()        // closes it; stored so that a request does not allocate it
-	idleSince time.Duration // since epoch; 0 = never idle
+	idleSince time.Duration // since epoch
 }
 
 func dial(ctx context.Context, address string) (*conn, error) {

@@ -22,7 +22,11 @@ const (
 	// lastWriteWait is how long a complete response waits for the upload to report its last
 	// write, before the connection is closed instead of reused.
 	lastWriteWait = 50 * time.Millisecond
-	uploadBuffer  = 32 << 10
+	// headDelay is how long a head waits for the start of its body. A server that responds and
+	// closes without reading the body resets the connection, unless both arrived together.
+	headDelay = 5 * time.Millisecond
+
+	uploadBuffer = 32 << 10
 )
 
 // continueTimeout is how long a body is held back for an endpoint that ignores Expect.
@@ -46,15 +50,19 @@ func validate(req *http.Request) error {
 	return nil
 }
 
-// send writes the request head and starts the upload of the body.
+// send writes a request without a body, or starts to upload one that has a body.
 func (x *exchange) send(req *http.Request) error {
-	x.writer.Reset(x.conn.Conn)
-	x.writer.Append(func(to []byte) []byte { return appendHead(to, req, x.transport.idleTimeout == 0) })
-	err := x.writer.Flush()
-	if x.writer.Release(); err != nil || !hasBody(req) {
-		return err
+	w := &x.writer
+	if hasBody(req) {
+		x.upload = &upload{done: make(chan bool, 1)}
+		w = &x.upload.writer
 	}
-	x.upload = &upload{done: make(chan bool, 1)}
+	w.Reset(x.conn.Conn)
+	w.Append(func(to []byte) []byte { return appendHead(to, req, x.transport.idleTimeout == 0) })
+	if x.upload == nil {
+		defer w.Release()
+		return w.Flush()
+	}
 	if httpguts.HeaderValuesContainsToken(req.Header["Expect"], "100-continue") {
 		x.upload.proceed = make(chan bool, 1)
 	}
@@ -95,6 +103,9 @@ func appendHead(to []byte, req *http.Request, last bool) []byte {
 type upload struct {
 	proceed chan bool // the endpoint's decision; nil without Expect: 100-continue
 	done    chan bool // whether the whole body was sent
+
+	mu     sync.Mutex
+	writer wire.Writer // starts with the request head
 }
 
 // decide releases or drops a body that is held back. Only the first call has an effect.
@@ -121,22 +132,31 @@ func (u *upload) sent() bool {
 }
 
 func (u *upload) run(c *conn, req *http.Request) {
+	defer time.AfterFunc(headDelay, func() { _ = u.write(nil) }).Stop() // the next write fails too
 	proceed := u.proceed == nil
-	if !proceed {
+	if !proceed && u.write(nil) == nil {
 		select {
 		case proceed = <-u.proceed:
 		case <-time.After(continueTimeout):
 			proceed = true
 		}
 	}
-	u.done <- proceed && copyBody(c, req)
+	u.done <- proceed && u.copyBody(c, req)
 	_ = req.Body.Close()
+}
+
+// write sends p, after the head if that has not been sent.
+func (u *upload) write(p []byte) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	defer u.writer.Release()
+	return cmp.Or(u.writer.Put(p), u.writer.Flush())
 }
 
 // copyBody reports whether it sent the whole body. If reading fails, it closes the connection.
 // If writing fails, it does not, because the endpoint may have sent a response before it
 // stopped reading.
-func copyBody(c *conn, req *http.Request) bool {
+func (u *upload) copyBody(c *conn, req *http.Request) bool {
 	const sizeLine, lineEnd = len("0000\r\n"), len("\r\n")
 	buf := uploadBuffers.Get().(*[uploadBuffer]byte)
 	defer uploadBuffers.Put(buf)
@@ -154,7 +174,7 @@ func copyBody(c *conn, req *http.Request) bool {
 		if chunked && end {
 			data = append(wire.AppendHeader(append(data, "0\r\n"...), req.Trailer), "\r\n"...)
 		}
-		if _, err := c.Write(data); err != nil || end {
+		if err := u.write(data); err != nil || end {
 			return err == nil
 		}
 	}
