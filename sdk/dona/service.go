@@ -23,6 +23,7 @@ type Service struct {
 	guard           atomic.Pointer[canaryGuard] // nil unless a rollout's snapshot is stale
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
+	cookieKey       atomic.Pointer[[]byte] // nil until a snapshot has one
 
 	calls     flight.Set
 	outliers  outliers

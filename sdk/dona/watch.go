@@ -178,6 +178,7 @@ func (s *Service) reject(version uint64, h *host, err error) {
 // so nothing is ever made of the frames of two hosts, and the latter is replaced
 // only by something newer.
 func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error) {
+	s.setCookieKey(f.GetCookieKey())
 	version := f.GetVersion()
 	have := s.held.snapshot
 	if f.GetForm() == donav1.ConfigSnapshot_FORM_UNCHANGED {
@@ -222,6 +223,12 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	s.use(program, h)
 	s.saveSoon()
 	return true, nil
+}
+
+func (s *Service) setCookieKey(key []byte) {
+	if len(key) > 0 {
+		s.cookieKey.Store(&key)
+	}
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.
@@ -349,6 +356,7 @@ func (s *Service) load() error {
 	if err != nil {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
 	}
+	s.setCookieKey(kept.Snapshot.Config().GetCookieKey())
 	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
 	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved})
 	s.useStale()

@@ -114,6 +114,9 @@ func (s *Snapshot) Apply(f *donav1.ConfigSnapshot) (*Snapshot, error) {
 	if next.LastResort = f.GetLastResort(); next.LastResort.GetUnchanged() {
 		next.LastResort = old.GetLastResort()
 	}
+	if next.CookieKey = f.GetCookieKey(); len(next.CookieKey) == 0 {
+		next.CookieKey = old.GetCookieKey()
+	}
 	var err error
 	next.Endpoints, err = edit(old.GetEndpoints(), f.GetEndpoints(), f.GetRemovedEndpoints(), kind[*donav1.Endpoint]{
 		"endpoint", (*donav1.Endpoint).GetId, digest.EndpointItem, share}, &t)
