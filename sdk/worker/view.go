@@ -73,6 +73,8 @@ type Proxy struct {
 
 // Routing is a rule that matches requests and determines how proxies are selected for them.
 type Routing struct {
+	IPv4Only []string // IDs of its SOCKS4 proxies; skip them for IPv6 targets
+
 	Name          string
 	OnUnavailable controlplanev1.OnUnavailable
 	WaitTimeout   time.Duration
@@ -218,7 +220,7 @@ func (w *Worker) proxy(c *content, m *controlplanev1.Proxy, received int64) (*Pr
 	case m.GetProxyId() == "":
 		return nil, errors.New("proxy_id is empty")
 	case m.GetProtocol() == 0 || !known(m.GetProtocol(), controlplanev1.Proxy_Protocol_name):
-		return nil, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got %d", m.GetProtocol())
+		return nil, fmt.Errorf("protocol must be PROTOCOL_HTTP, PROTOCOL_HTTPS or PROTOCOL_SOCKS5, got %d; AcceptSOCKS4 adds PROTOCOL_SOCKS4 and PROTOCOL_SOCKS4A", m.GetProtocol())
 	case !known(m.GetHealth(), controlplanev1.Health_name):
 		return nil, fmt.Errorf("health has unknown value %d", m.GetHealth())
 	}
@@ -287,6 +289,9 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 		if !slices.ContainsFunc(m.GetUpstreams(), func(u *controlplanev1.UpstreamRef) bool { return u.GetName() == proxy.Upstream }) ||
 			slices.Contains(proxy.denied, r.Name) || !hasShare(p, proxy) {
 			continue
+		}
+		if proxy.Via.SOCKS4() {
+			r.IPv4Only = append(r.IPv4Only, proxy.ID)
 		}
 		switch proxy.health {
 		case controlplanev1.Health_HEALTH_AVAILABLE:

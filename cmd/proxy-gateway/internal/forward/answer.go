@@ -162,7 +162,9 @@ func reason(class controlplanev1.ErrorClass, err error) string {
 	case controlplanev1.ErrorClass_ERROR_CLASS_TLS:
 		return "TLS handshake or certificate verification failed"
 	case controlplanev1.ErrorClass_ERROR_CLASS_POLICY:
-		return "address class not allowed"
+		if errors.As(err, new(*target.Refusal)) {
+			return "address class not allowed"
+		}
 	}
 	return fault.Text(err)
 }

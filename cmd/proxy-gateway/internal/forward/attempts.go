@@ -23,6 +23,7 @@ type attempts struct {
 	replayable bool             // safe to send again after it may have been delivered
 
 	count    int
+	ipv6Only bool     // the target has no IPv4 address
 	tried    []string // proxies that failed
 	failures []outlier.Failure
 	trial    outlier.Trial
@@ -69,6 +70,9 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	avoid := c.s.outliers.Avoid(routing)
 	if len(c.tried) > 0 {
 		avoid = slices.Concat(c.tried, avoid)
+	}
+	if c.ipv6Only || c.q.Target.Addr.Is6() {
+		avoid = slices.Concat(routing.IPv4Only, avoid)
 	}
 	lease, full := c.s.Routes.Pick(routing, &c.query, avoid)
 	if lease == nil && !full && c.count == 0 && len(avoid) > 0 {

@@ -225,6 +225,11 @@ func (c *client) direct(q *worker.Request, routing *worker.Routing) (*way, *refu
 // open opens a connection through the way's proxy, or takes an idle one.
 func (c *client) open(w *way, reuse bool) error {
 	p := w.lease.Via()
+	if p.SOCKS4() {
+		if err := c.resolveForSOCKS4(w, p); err != nil {
+			return err
+		}
+	}
 	// A name that was resolved here goes on as an address. In absolute form the target's
 	// server would then not learn its own name.
 	// An upgrade needs a tunnel too: most proxies drop it, and one that only relays the 101
