@@ -135,7 +135,7 @@ fuzz-short: ## run each fuzz target for 20 seconds
 
 .PHONY: bench
 bench: ## run the benchmarks and update docs/benchmarks.md; JOB=NAME runs one, with options in ARGS
-	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,redis-sentinel nginx wrk)
+	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,redis-sentinel caddy h2load haproxy nginx traefik wrk)
 	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/benchmarks.md $(ARGS)
 
 .PHONY: bench-gateway

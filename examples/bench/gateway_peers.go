@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -56,15 +55,7 @@ listen bench
 	for i, at := range s.ups[:farProxies] {
 		fmt.Fprintf(&b, "\tserver up%d %s\n", i, at)
 	}
-	config, err := s.file("haproxy.cfg", b.String())
-	if err != nil {
-		return 0, nil, err
-	}
-	path, err := exec.LookPath("haproxy")
-	if err != nil {
-		return 0, nil, err
-	}
-	return s.program("haproxy", path, "-db", "-f", config)
+	return s.configured("haproxy.cfg", b.String(), "haproxy", "-db", "-f", s.dir+"/haproxy.cfg")
 }
 
 func (s *stage) startSquid(address string) (pid int, stop func(), err error) {
@@ -90,25 +81,12 @@ client_idle_pconn_timeout 5 minutes
 		host, port, _ := net.SplitHostPort(at)
 		fmt.Fprintf(&b, "cache_peer %s parent %s 0 no-query no-digest no-netdb-exchange round-robin name=up%d\n", host, port, i)
 	}
-	config, err := s.file("squid.conf", b.String())
-	if err != nil {
-		return 0, nil, err
-	}
-	path, err := exec.LookPath("squid")
-	if err != nil {
-		return 0, nil, err
-	}
-	return s.program("squid", path, "-N", "-d", "1", "-f", config)
+	return s.configured("squid.conf", b.String(), "squid", "-N", "-d", "1", "-f", s.dir+"/squid.conf")
 }
 
 // startReference starts this program as the reference.
 func (s *stage) startReference(address string) (pid int, stop func(), err error) {
-	return startPeer(referenceEnv, address+" "+strings.Join(s.ups[:farProxies], " "))
-}
-
-// startPeer starts another copy of this program as the proxy that env selects.
-func startPeer(env, args string) (pid int, stop func(), err error) {
-	r, err := startReaders(env, args)
+	r, err := startReaders(referenceEnv, address+" "+strings.Join(s.ups[:farProxies], " "))
 	if err != nil {
 		return 0, nil, err
 	}

@@ -101,7 +101,7 @@ var jobs = append([]job{
 	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
 	{"svid", "validating a CSR and issuing an SVID, P-256", only(svidJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
-	{"proxy", "dona proxy vs. other reverse proxies, HTTP/1.1 keep-alive, 1 KiB responses", proxyJob, false},
+	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"rollout", "simulated canary rollouts with each error gate", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
 }, fleetJobs()...)
@@ -114,7 +114,6 @@ func main() {
 	asFar()                          // nor the upstream proxies
 	asLoad()                         // nor their clients
 	asReference()                    // nor the forward proxy that is a peer
-	asReverseProxy()                 // nor the reverse proxy that is a peer
 	name := flag.String("job", "", "run this job only")
 	file := flag.String("write", "", "update the tables in this file")
 	flag.Parse()

@@ -4,37 +4,57 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
-	"net/http/httputil"
-	"net/url"
-	"os"
 	"os/exec"
+	"regexp"
+	"strconv"
 	"strings"
-	"sync"
-	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/host/loopback"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-const (
-	reverseProxyEnv = "DODONA_BENCH_REVERSE_PROXY"
-	proxyIdleConns  = 1024 // per endpoint, as in dona proxy
-	proxyRound      = 600 * time.Millisecond
-	proxyMemoryRun  = 4 * time.Second
+const proxyRounds = 5
+
+// proxyLoad is one kind of traffic. goals are the limits of the CPU ratio, by peer.
+type proxyLoad struct {
+	name    string
+	command string // of the load generator, without the URL
+	goals   map[string]float64
+}
+
+var (
+	plainGoals = map[string]float64{nginxPeer: 1.5, haproxyPeer: 1.5, caddyPeer: 0.5, traefikPeer: 0.5, fastTraefikPeer: 0.6}
+	tlsGoals   = map[string]float64{caddyPeer: 1}
+	plainLoads = []proxyLoad{
+		{"HTTP/1.1, 64 connections", "wrk -t1 -c64 -d1s", plainGoals},
+		{"HTTP/1.1, 1,000 connections", "wrk -t1 -c1000 -d3s --timeout 10s", plainGoals},
+	}
+	tlsLoads = []proxyLoad{
+		{"HTTP/1.1 over TLS, 64 connections", "wrk -t1 -c64 -d2s", tlsGoals},
+		{"HTTP/2 over TLS, 16 connections of 4 streams", "h2load --npn-list=h2 -c16 -m4 -D2", tlsGoals},
+	}
+
+	// The summaries of wrk and h2load.
+	requestsDone   = regexp.MustCompile(`(\d+) (?:requests in|succeeded)`)
+	requestsFailed = regexp.MustCompile(`Non-2xx|Socket errors|[1-9]\d* (?:failed|errored|timeout|[345]xx)`)
 )
 
-// proxyJob compares reverse proxies in front of one nginx origin.
+// proxyJob compares reverse proxies in front of two nginx origins, which are the stable
+// variant and the canary of a rollout.
 func proxyJob() ([]row, string, error) {
 	s, err := newStage()
 	defer s.end()
 	if err != nil {
 		return nil, "", err
 	}
-	origin, err := s.startOrigin()
-	if err != nil {
+	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
+		return nil, "", err
+	}
+	if err := s.startHost(); err != nil {
 		return nil, "", err
 	}
 	client, err := dona.Dial(context.Background(), s.host)
@@ -42,147 +62,121 @@ func proxyJob() ([]row, string, error) {
 		return nil, "", err
 	}
 	defer func() { _ = client.Close() }()
-	if _, err := client.Register(context.Background(), dona.OwnEndpoint{Service: "web", ID: "origin", Variant: "v1", Address: origin}); err != nil {
+	origins, err := s.startOrigins(client)
+	if err != nil {
 		return nil, "", err
 	}
-	s.proxies = s.reverseProxies(origin)
-	var sides []func() (float64, error)
+	if s.conn, err = grpc.NewClient(s.host, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
+		return nil, "", err
+	}
+	admin := donav1.NewControlPlaneClient(s.conn)
+	if _, err := admin.StartRollout(context.Background(), &donav1.StartRolloutRequest{
+		Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 5, MinRequests: 20,
+	}); err != nil {
+		return nil, "", err
+	}
+	plainRows, err := s.proxyRows(proxySetup{stage: s, origins: origins}, plainLoads)
+	if err != nil {
+		return nil, "", err
+	}
+	cert, err := s.writeCertificate()
+	if err != nil {
+		return nil, "", err
+	}
+	tlsRows, err := s.proxyRows(proxySetup{stage: s, origins: origins, cert: cert}, tlsLoads)
+	if err != nil {
+		return nil, "", err
+	}
+	status, err := admin.GetStatus(context.Background(), &donav1.GetStatusRequest{Service: "web"})
+	if rollout := status.GetRollout(); rollout.GetState() != donav1.RolloutStatus_STATE_PROGRESSING || rollout.CanaryRequests == 0 {
+		return nil, "", errors.Join(err, fmt.Errorf("the rollout did not measure the traffic: %v", rollout))
+	}
+	return append(plainRows, tlsRows...), "", nil
+}
+
+func (s *stage) startOrigins(client *dona.Client) (origins []string, err error) {
+	for _, variant := range []string{"v1", "v2"} {
+		address, err := loopback.Free()
+		if err != nil {
+			return nil, err
+		}
+		origins = append(origins, address)
+		if _, err := client.Register(context.Background(), dona.OwnEndpoint{Service: "web", ID: variant, Variant: variant, Address: address}); err != nil {
+			return nil, err
+		}
+	}
+	_, _, err = s.startNginx("origin", fmt.Sprintf("server { listen %s backlog=4096; listen %s backlog=4096; return 200 %s; }",
+		origins[0], origins[1], strings.Repeat("x", farBody)))
+	return origins, err
+}
+
+// proxyRows starts every proxy, measures each load, and stops the proxies again.
+func (s *stage) proxyRows(setup proxySetup, loads []proxyLoad) (rows []row, err error) {
+	s.proxies = setup.contenders()
 	for _, p := range s.proxies {
 		if p.address, err = loopback.Free(); err != nil {
-			return nil, "", err
+			return nil, err
 		}
-		if err := s.begin(p); err != nil {
-			return nil, "", err
+		if p.pid, p.stop, err = p.start(p.address); err != nil {
+			return nil, err
 		}
-		sides = append(sides, func() (float64, error) { return s.cpuPerRequest(p, 64, proxyRound) })
+		defer s.halt(p)
+		if err := s.until(p.name+" to respond", func() error {
+			_, err := cpuPerRequest(p.pid, loads[0].command, setup.url(p))
+			return err
+		}); err != nil {
+			return nil, err
+		}
 	}
-	cpu, err := turns(repeats, sides...)
-	if err != nil {
-		return nil, "", err
-	}
-	memory, busyCPU := make([]float64, len(s.proxies)), make([]float64, len(s.proxies))
-	for i, p := range s.proxies {
-		if busyCPU[i], err = s.cpuPerRequest(p, 1000, proxyMemoryRun); err != nil {
-			return nil, "", err
+	compare := func(work, unit string, figures []float64, goals map[string]float64) {
+		for i, p := range s.proxies[1:] {
+			rows = append(rows, row{work: work, ours: figures[0], peer: figures[i+1], unit: unit, what: p.name, limit: goals[p.name]})
 		}
-		peakRSS, err := procBytes(p.pid, "status", "VmHWM:")
+	}
+	for _, load := range loads {
+		var sides []func() (float64, error)
+		for _, p := range s.proxies {
+			sides = append(sides, func() (float64, error) { return cpuPerRequest(p.pid, load.command, setup.url(p)) })
+		}
+		cpu, err := turns(proxyRounds, sides...)
 		if err != nil {
-			return nil, "", err
+			return nil, err
 		}
-		memory[i] = peakRSS / 1e6
-		s.halt(p)
+		compare(load.name, "µs CPU", cpu, load.goals)
 	}
-	const cpuWork, memoryWork = "CPU per request, 64 connections", "peak RSS, 1,000 active connections"
-	var cpuRows []row
-	memoryRows := []row{{work: memoryWork, ours: memory[0], peer: 100, unit: "MB", what: "budget", limit: 1}}
-	for i := 1; i < len(s.proxies); i++ {
-		cpuRows = append(cpuRows, row{work: cpuWork, ours: cpu[0], peer: cpu[i], unit: "µs", what: s.proxies[i].name})
-		memoryRows = append(memoryRows, row{work: memoryWork, ours: memory[0], peer: memory[i], unit: "MB", what: s.proxies[i].name})
+	if setup.cert != "" {
+		return rows, nil
 	}
-	cpuRows[0].limit = 1.1
-	cpuRows = append(cpuRows, row{work: "CPU per request, 1,000 connections, one run", ours: busyCPU[0], peer: busyCPU[1], unit: "µs", what: s.proxies[1].name})
-	return append(cpuRows, memoryRows...), "Every proxy sets X-Forwarded-* and keeps up to 1,024 idle upstream connections. `dona proxy` runs with\n" +
-		"its default timeouts, garbage collection settings, metrics and outcome reporting. Access logs are off.\n", nil
-}
-
-// startOrigin starts the load generator, a host and the origin server.
-func (s *stage) startOrigin() (origin string, err error) {
-	if origin, err = loopback.Free(); err != nil {
-		return "", err
-	}
-	site := fmt.Sprintf("server { listen %s backlog=4096; return 200 %s; }", origin, strings.Repeat("x", farBody))
-	if _, _, err := s.startNginx("origin", site); err != nil {
-		return "", err
-	}
-	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
-		return "", err
-	}
-	if s.clients, err = startReaders(loadEnv, "1"); err != nil {
-		return "", err
-	}
-	return origin, s.startHost()
-}
-
-func (s *stage) reverseProxies(origin string) []*contender {
-	standard := func(mode string) func(string) (int, func(), error) {
-		return func(address string) (int, func(), error) {
-			return startPeer(reverseProxyEnv, address+" "+origin+" "+mode)
+	var memory []float64
+	for _, p := range s.proxies {
+		peak, err := procBytes(p.pid, "status", "VmHWM:")
+		if err != nil {
+			return nil, err
 		}
+		memory = append(memory, peak/1e6)
 	}
-	return []*contender{
-		{name: "dona proxy", start: func(address string) (int, func(), error) {
-			return s.program("dona", s.dir+"/dona", "proxy", "--host", s.host, "--listen", address, "--service", "web", "--metrics-listen", "127.0.0.1:0")
-		}},
-		{name: "bare httputil.ReverseProxy", start: standard("bare")},
-		{name: "httputil.ReverseProxy with a BufferPool", start: standard("pooled")},
-		{name: "nginx, one worker", start: func(address string) (int, func(), error) {
-			return s.startNginx("nginx", fmt.Sprintf(`upstream origin { server %s; keepalive %d; keepalive_requests 100000000; }
-server {
-	listen %s backlog=4096;
-	location / {
-		proxy_pass http://origin;
-		proxy_http_version 1.1;
-		proxy_set_header Connection "";
-		proxy_set_header X-Forwarded-For $remote_addr;
-		proxy_set_header X-Forwarded-Host $host;
-		proxy_set_header X-Forwarded-Proto $scheme;
-	}
-}`, origin, proxyIdleConns, address))
-		}},
-	}
+	const work = "peak RSS, 1,000 connections"
+	rows = append(rows, atMost(work, memory[0], 50, "MB"))
+	compare(work, "MB", memory, nil)
+	return rows, nil
 }
 
-// startNginx runs nginx as a single process, so that its pid accounts for all its work.
-func (s *stage) startNginx(name, site string) (pid int, stop func(), err error) {
-	path, err := exec.LookPath("nginx")
+// cpuPerRequest runs a load generator and returns the proxy's CPU time per request in
+// microseconds. Any failed request is an error.
+func cpuPerRequest(pid int, command, url string) (float64, error) {
+	before, err := cpuOf(pid)
 	if err != nil {
-		return 0, nil, errors.New("missing tool: nginx")
+		return 0, err
 	}
-	config, err := s.file(name+".conf", fmt.Sprintf(`daemon off; master_process off; pid %s.pid; worker_rlimit_nofile 8192;
-events { worker_connections 4096; }
-http {
-access_log off; keepalive_requests 100000000;
-client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
-%s
-}`, name, site))
-	if err != nil {
-		return 0, nil, err
+	args := append(strings.Fields(command), url)
+	output, err := exec.Command(args[0], args[1:]...).CombinedOutput()
+	var requests float64
+	if match := requestsDone.FindSubmatch(output); err == nil && match != nil {
+		requests, err = strconv.ParseFloat(string(match[1]), 64)
 	}
-	return s.program(name, path, "-p", s.dir, "-e", "stderr", "-c", config)
+	if requests == 0 || requestsFailed.Match(output) {
+		return 0, errors.Join(err, fmt.Errorf("%s %s:\n%s", command, url, output))
+	}
+	after, err := cpuOf(pid)
+	return float64((after - before).Microseconds()) / requests, err
 }
-
-// cpuPerRequest is in microseconds. Any response but a complete 200 fails the job.
-func (s *stage) cpuPerRequest(p *contender, conns int, d time.Duration) (float64, error) {
-	f, err := s.turn(p, "get", conns, 0, d)
-	if err != nil {
-		return 0, fmt.Errorf("%s: %w", p.name, err)
-	}
-	return f.cpu, nil
-}
-
-// asReverseProxy turns this process into the standard library's reverse proxy.
-func asReverseProxy() { asReaders(reverseProxyEnv, serveReverseProxy) }
-
-func serveReverseProxy(args string) error {
-	words := strings.Fields(args)
-	origin := &url.URL{Scheme: "http", Host: words[1]}
-	proxy := &httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(origin); r.SetXForwarded() },
-		Transport: &http.Transport{MaxIdleConnsPerHost: proxyIdleConns, IdleConnTimeout: 90 * time.Second, DisableCompression: true},
-	}
-	if words[2] == "pooled" {
-		proxy.BufferPool = &bufferPool{sync.Pool{New: func() any { return new([32 << 10]byte) }}}
-	}
-	l, err := net.Listen("tcp", words[0])
-	if err != nil {
-		return err
-	}
-	go func() { _ = http.Serve(l, proxy) }()
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return err
-}
-
-type bufferPool struct{ pool sync.Pool }
-
-func (p *bufferPool) Get() []byte  { return p.pool.Get().(*[32 << 10]byte)[:] }
-func (p *bufferPool) Put(b []byte) { p.pool.Put((*[32 << 10]byte)(b)) }
