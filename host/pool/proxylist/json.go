@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/shared/jsonpath"
 )
 
@@ -75,11 +77,21 @@ func (r *Reader) addJSON(data []byte) (page Page, err error) {
 	if r.isProxy(container) {
 		items = []any{container}
 	}
+	var keys []string // of each item's array
+	if len(r.itemsPath) > 0 {
+		keys = slices.Repeat(r.itemsPath[len(r.itemsPath)-1:], len(items))
+	}
+	if grouped, groups, ok := byProtocol(container); ok {
+		container, items, keys = nil, grouped, groups
+	}
 	if _, object := container.(map[string]any); !ok || items == nil && container != nil || object && len(items) > 0 && !slices.ContainsFunc(items, r.isProxy) {
 		return page, errors.New("has no array of proxies at the expected path; check source.items, and that the response is not an error")
 	}
 	page.Repeated = r.repeated(fmt.Append(nil, items))
 	for i := 0; !page.Repeated && i < len(items) && r.advance(1); i++ {
+		if keys != nil {
+			r.label = keyProtocol(keys[i])
+		}
 		switch item := items[i].(type) {
 		case string:
 			r.addLine(item)
@@ -87,7 +99,7 @@ func (r *Reader) addJSON(data []byte) (page Page, err error) {
 			if r.template != nil {
 				r.add(r.applyTemplate("", texts(item)))
 			} else {
-				r.add(r.parseCells(texts(item)))
+				r.add(r.parseCells(texts(item), ","))
 			}
 		case map[string]any:
 			r.add(r.parseNamed(flatten(item), func(field string) (string, bool) {
@@ -99,6 +111,29 @@ func (r *Reader) addJSON(data []byte) (page Page, err error) {
 		}
 	}
 	return page, nil
+}
+
+var protocolKey = regexp.MustCompile(`^(https?|socks(?:[45][ah]?)?)(?:proxies|proxylist|list)?$`)
+
+// keyProtocol returns the hint in an array's key. Lists file HTTP proxies that allow CONNECT
+// under https, so that key gives none.
+func keyProtocol(key string) (p controlplanev1.Proxy_Protocol) {
+	if m := protocolKey.FindStringSubmatch(normalize(key)); m != nil && m[1] != "https" {
+		p, _ = chooseProtocol(m[1], 0) // an unsupported one is left to detection
+	}
+	return p
+}
+
+// byProtocol joins the arrays of an object such as {"http": [], "socks5": []}, and returns
+// each item's key. found is false if the object has no such array.
+func byProtocol(v any) (items []any, keys []string, found bool) {
+	object, _ := v.(map[string]any)
+	for _, key := range slices.Sorted(maps.Keys(object)) {
+		if array, ok := object[key].([]any); ok && protocolKey.MatchString(normalize(key)) {
+			items, keys, found = append(items, array...), append(keys, slices.Repeat([]string{key}, len(array))...), true
+		}
+	}
+	return items, keys, found
 }
 
 // detectItems returns the path of the only collection of proxies in a document.
@@ -113,8 +148,9 @@ func (r *Reader) detectItems(doc any) ([]string, error) {
 	var search func(v any, path []string)
 	search = func(v any, path []string) {
 		object, isObject := v.(map[string]any)
+		grouped, _, _ := byProtocol(v)
 		switch items := elements(v); {
-		case !isObject && slices.ContainsFunc(items, r.isProxy):
+		case !isObject && slices.ContainsFunc(items, r.isProxy), slices.ContainsFunc(grouped, r.isProxy):
 			arrays = append(arrays, path)
 		case !isObject || len(path) == searchDepth:
 		case len(items) > 1 && !slices.ContainsFunc(items, func(v any) bool { return !r.isProxy(v) }): // keyed by ID
@@ -143,8 +179,8 @@ func (r *Reader) detectItems(doc any) ([]string, error) {
 func (r *Reader) isProxy(v any) bool {
 	switch v := v.(type) {
 	case string:
-		_, err := r.parse(v)
-		return err == nil
+		e, err := r.parse(v)
+		return err == nil || e.row != nil
 	case map[string]any:
 		if path, ok := r.paths[fieldHost]; ok {
 			_, ok = jsonpath.Get(v, path)

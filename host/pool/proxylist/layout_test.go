@@ -125,7 +125,7 @@ func TestConfiguredLayouts(t *testing.T) {
 func TestAmbiguousListsAreRejected(t *testing.T) {
 	for want, lists := range map[string][]string{
 		"source.template": {
-			"al:1234:gate.vendor.example:80", "al:s3cret:squid:80", "192.0.2.1:80:s3cret", "192.0.2.1,80,US,elite", "192.0.2.1:80 United States",
+			"al:1234:gate.vendor.example:80", "al:s3cret:squid:80", "192.0.2.1:80:s3cret",
 			"192.0.2.1,80,al,s3cret,US", "Exported 2026", "192.0.2.1,99999,john.doe,1234", "http://al:s3cret%@h:80", "ip,port,port\nh,1,2",
 		},
 		"port from 1 to 65535":   {"192.0.2.1:99999:john.doe:1234", "ip,port\nh,s3cret", "ip;port\nh;8.000"},

@@ -37,6 +37,10 @@ type Entry struct {
 	Expires time.Time // zero if the list specifies none
 
 	labels *map[string]string // a pointer keeps Entry comparable
+
+	// Set only inside a Reader.
+	layout string
+	row    *row
 }
 
 // Labels returns the labels that the list specifies for the proxy. Do not modify them.
@@ -136,5 +140,6 @@ func ParseAll(lines []string, o Options) (entries []Entry, rejected []Rejected) 
 		return nil, []Rejected{{Line: 1, Reason: "the list " + err.Error()}}
 	}
 	r.addLines(lines)
+	r.flush()
 	return r.Entries, r.Rejected
 }

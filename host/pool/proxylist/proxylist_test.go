@@ -192,6 +192,12 @@ func FuzzParse(f *testing.F) {
 			f.Add(list, true)
 		}
 	}
+	for _, lines := range listsWithNotes {
+		f.Add(numbered(lines...), true)
+	}
+	for _, c := range labeledLists {
+		f.Add(c.list, true)
+	}
 	f.Fuzz(func(t *testing.T, list string, inline bool) {
 		entries, rejected := Parse(list, Options{Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Inline: inline, Allow: []target.Class{target.Loopback}})
 		decoded, _ := textfile.Decode([]byte(list))

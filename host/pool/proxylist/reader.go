@@ -1,6 +1,7 @@
 package proxylist
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -26,6 +27,11 @@ type Reader struct {
 	isJSON     bool
 	itemsPath  []string
 	itemsKnown bool // itemsPath is configured or was detected
+
+	label   controlplanev1.Proxy_Protocol // from the key of the current JSON array
+	pending []pending
+	columns map[shape]*columns
+	layouts map[string]int // accepted proxies by layout
 
 	position int // of the current line or item
 	full     bool
@@ -53,6 +59,7 @@ func NewReader(o Options) (r *Reader, err error) {
 		o.Now = time.Now()
 	}
 	r = &Reader{o: o, isJSON: o.JSON || o.Items != "", first: map[identity]int{}, pages: map[[sha256.Size]byte]bool{}}
+	r.columns, r.layouts = map[shape]*columns{}, map[string]int{}
 	if o.Template != "" {
 		if r.template, err = parseTemplate(o.Template); err != nil {
 			return nil, fmt.Errorf("template %w", err)
@@ -80,11 +87,12 @@ func (r *Reader) Add(data []byte) (page Page, err error) {
 	} else if page.Repeated = r.repeated(data); !page.Repeated {
 		r.addLines(strings.SplitN(strings.TrimSuffix(string(data), "\n"), "\n", MaxLines+1))
 	}
+	r.flush()
 	page.Items = r.count() - before
 	return page, err
 }
 
-func (r *Reader) count() int { return len(r.Entries) + len(r.Rejected) }
+func (r *Reader) count() int { return len(r.Entries) + len(r.Rejected) + len(r.pending) }
 
 func (r *Reader) repeated(content []byte) bool {
 	sum := sha256.Sum256(content)
@@ -148,11 +156,12 @@ func (r *Reader) parse(line string) (Entry, error) {
 	case r.template != nil:
 		return r.parseWithTemplate(line)
 	}
-	e, err := ParseLine(line, true)
-	if err == nil {
-		return e, nil
+	e, err := parseWord(line)
+	if err == nil || e.row != nil {
+		return e, err
 	}
-	cells, rowErr := splitRow(line, firstDelimiter(line))
+	delimiter := firstDelimiter(line)
+	cells, rowErr := splitRow(line, delimiter)
 	switch {
 	case jsonStart.MatchString(line):
 		return e, errors.New("is JSON in a text list; remove the text before the JSON document")
@@ -161,7 +170,33 @@ func (r *Reader) parse(line string) (Entry, error) {
 	case len(cells) == 1 && cells[0] == line:
 		return e, err
 	}
-	return r.parseCells(cells)
+	return r.parseCells(cells, delimiter)
+}
+
+var colonRow = regexp.MustCompile(`^((?:\w+://)?(?:` + hostSyntax + `):\d+):([^:@]+):([^@]*)$`)
+
+// parseWord is ParseLine for a list, in which host:port:a:b may also be an address and notes.
+func parseWord(line string) (Entry, error) {
+	e, err := ParseLine(line, true)
+	switch {
+	case e.Credential.IsZero():
+		e.layout = "host:port"
+	case strings.HasSuffix(line, ":"+e.Credential.Password()):
+		e.layout = "host:port:user:pass"
+	case strings.Contains(line, "@"):
+		e.layout = "user:pass@host:port"
+	default:
+		e.layout = "user:pass:host:port"
+	}
+	if m := colonRow.FindStringSubmatch(line); m != nil && (e.Credential.Username() == m[2] || err != nil && kindOf(m[2]) <= name) {
+		if address, err := parseWord(m[1]); err == nil {
+			e.row = &row{shape{delimiter: ":"}, m[2:], address}
+		}
+	}
+	if e.Scheme {
+		e.layout = "scheme://" + e.layout
+	}
+	return e, err
 }
 
 var containsAddress = regexp.MustCompile(`(\]|localhost|\d\.\d+\.\d+\.\d+|\w\.[A-Za-z]{2,}):\d+($|[:@/#])`)
@@ -208,17 +243,8 @@ func startsLogin(first, line string) bool {
 
 // add records the result of parsing the current line or item.
 func (r *Reader) add(e Entry, err error) {
-	if e.Line = r.position; e.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED {
-		e.Protocol = r.o.Protocol
-	}
-	if err == nil {
-		err = r.admit(e)
-	}
-	if err != nil {
-		r.Rejected = append(r.Rejected, Rejected{Line: r.position, Reason: err.Error(), Item: r.isJSON})
-		return
-	}
-	r.Entries = append(r.Entries, e)
+	e.Line, e.Protocol = r.position, cmp.Or(e.Protocol, r.label, r.o.Protocol)
+	r.pending = append(r.pending, pending{e, err})
 }
 
 func (r *Reader) admit(e Entry) error {

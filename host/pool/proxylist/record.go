@@ -105,7 +105,16 @@ func detectFields(named map[string]string) record {
 	if kind := cmp.Or(named["proxytype"], named["type"]); protocolName.MatchString(kind) { // not "residential"
 		rec[fieldProtocol] = cmp.Or(rec[fieldProtocol], kind)
 	}
+	// A column per protocol. Beside http, ssl and https mean that the proxy allows CONNECT.
+	offered := slices.DeleteFunc([]string{"http", "socks5", "socks4", "socks4a"}, func(name string) bool {
+		return !isSet(named[name]) && (name != "http" || named[name] == "" || !isSet(named["ssl"]) && !isSet(named["https"]))
+	})
+	rec[fieldProtocol] = cmp.Or(rec[fieldProtocol], strings.Join(offered, ","))
 	return rec
+}
+
+func isSet(flag string) bool {
+	return slices.Contains([]string{"1", "true", "yes", "y", "x", "+"}, units.Keyword(flag))
 }
 
 // parseNamed reads a row or object. mapped returns the value that Options.Fields selects.
@@ -124,7 +133,10 @@ func (r *Reader) parseNamed(named map[string]string, mapped func(field string) (
 	if _, ok := rec[fieldPassword]; !ok && rec[fieldUsername] != "" {
 		return Entry{}, missing(fieldPassword)
 	}
-	return r.parseRecord(rec)
+	e, err := r.parseRecord(rec)
+	fields := slices.DeleteFunc(slices.Sorted(maps.Keys(rec)), func(field string) bool { return rec[field] == "" })
+	e.layout = "named fields " + strings.Join(fields, ", ")
+	return e, err
 }
 
 func missing(field string) error {

@@ -1,6 +1,7 @@
 package proxylist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
@@ -22,9 +24,6 @@ var (
 
 	notHeader    = regexp.MustCompile(`[:.]\d|(^|[\t,;|])[ "]*\d+[ "]*($|[\t,;|])`)
 	protocolName = regexp.MustCompile(`(?i)^(https?|socks([45][ah]?)?)$`)
-	// Public lists put a country and an anonymity level where vendors put credentials.
-	annotation = regexp.MustCompile(`^([A-Z]{2}(-[A-Z!-]*)?|(?i:elite( proxy)?|anonymous|transparent|https?|socks[45]))$`)
-	placeName  = regexp.MustCompile(`^\p{Lu}\p{Ll}+( \p{Lu}\p{Ll}+)+$`)
 )
 
 // firstDelimiter returns a space only if the line has no other delimiter before its
@@ -162,20 +161,20 @@ func (r *Reader) parseRow(cells []string) (Entry, error) {
 	})
 }
 
-// parseCells reads a row without column names: an address in one or two cells,
-// credentials before or after it, and a protocol.
-func (r *Reader) parseCells(cells []string) (Entry, error) {
+// parseCells reads a row without column names: an address in one or two cells, a protocol,
+// and a login or notes. The result assumes a login; flush replaces it if they are notes.
+func (r *Reader) parseCells(cells []string, delimiter string) (Entry, error) {
 	for cells = trimCells(cells, 0); len(cells) > 0 && cells[0] == ""; {
 		cells = cells[1:]
 	}
 	if len(cells) == 1 {
-		return ParseLine(cells[0], true)
+		return parseWord(cells[0])
 	}
-	best, tie, address, rest := singleLabel, false, "", []string(nil)
+	best, tie, split, address, rest := singleLabel, false, false, Entry{}, []string(nil)
 	consider := func(candidate string, from, to int) {
-		e, err := ParseLine(candidate, true)
+		e, err := parseWord(candidate)
 		if rank := hostRank(e.Host); err == nil && rank >= best {
-			best, tie, address, rest = rank, rank == best, candidate, slices.Concat(cells[:from], cells[to:])
+			best, tie, split, address, rest = rank, rank == best, to-from == 2, e, slices.Concat(cells[:from], cells[to:])
 		}
 	}
 	for i, cell := range cells[:min(len(cells), 4)] {
@@ -186,20 +185,26 @@ func (r *Reader) parseCells(cells []string) (Entry, error) {
 	}
 	if best == singleLabel || slices.ContainsFunc(rest, func(cell string) bool { return hostRank(cell) > best }) {
 		return Entry{}, errors.New("has no recognizable host and port; correct it, add a header row or " + templateHint)
+	} else if tie {
+		return Entry{}, errColumns
 	}
-	rec := record{fieldHost: address}
-	if i := slices.IndexFunc(rest, protocolName.MatchString); i >= 0 && len(rest)%2 == 1 {
-		rec[fieldProtocol] = rest[i]
-		rest = slices.Delete(rest, i, i+1)
+	if address.row = nil; split {
+		address.layout = "host" + delimiter + "port"
 	}
-	if len(rest) == 1 {
+	if i := slices.IndexFunc(rest, protocolName.MatchString); i >= 0 {
+		label, _ := chooseProtocol(strings.ToLower(rest[i]), 0) // an unsupported one is left to detection
+		address.Protocol, rest = cmp.Or(address.Protocol, label), slices.Delete(rest, i, i+1)
+	}
+	if len(rest) == 0 {
+		return address, nil
+	} else if len(rest) == 1 && kindOf(rest[0]) == token {
 		rest = strings.SplitN(rest[0], ":", 2)
 	}
-	if tie || len(rest) != 0 && len(rest) != 2 || slices.ContainsFunc(rest, annotation.MatchString) || placeName.MatchString(strings.Join(rest, " ")) {
-		return Entry{}, errors.New("has columns of unknown meaning; add a header row or set source.template (--template), such as host,port,_,user,pass")
+	e, err := address, errColumns
+	if len(rest) == 2 && (e.Credential.IsZero() || e.Credential.Username() == rest[0]) {
+		e.Credential, err = secret.NewCredential(rest[0], rest[1])
+		e.layout += " and a login"
 	}
-	if len(rest) == 2 {
-		rec[fieldUsername], rec[fieldPassword] = rest[0], rest[1]
-	}
-	return r.parseRecord(rec)
+	e.row = &row{shape{delimiter, split}, rest, address}
+	return e, err
 }

@@ -88,5 +88,6 @@ func (r *Reader) applyTemplate(scheme string, values []string) (Entry, error) {
 	}
 	e, err := r.parseRecord(rec)
 	e.Scheme = e.Scheme || scheme != "" || r.template.url
+	e.layout = "as in the template"
 	return e, err
 }
