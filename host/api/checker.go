@@ -45,7 +45,7 @@ type CheckerControlPlane struct {
 
 // RegisterChecker notes what a checker can do.
 func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlplanev1.RegisterCheckerRequest) (*controlplanev1.RegisterCheckerResponse, error) {
-	r := check.Registration{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Window: req.MaxInFlight}
+	r := check.Registration{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Window: req.MaxInFlight, DetectsProtocol: req.DetectsProtocol}
 	if err := checkChecker(req.CheckerId, req.InstanceId); err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 // speaks of no task.
 func report(o *controlplanev1.HealthObservation) check.Report {
 	r := check.Report{
-		Token: o.GetLeaseToken(), Result: o.GetResult(), ErrorClass: o.GetErrorClass(), Status: o.GetStatus(),
+		Token: o.GetLeaseToken(), Result: o.GetResult(), ErrorClass: o.GetErrorClass(), Status: o.GetStatus(), Protocol: o.GetProtocol(),
 		Detail: line.Of(o.GetDetail(), probe.MaxDetail), Latency: time.Duration(o.GetLatencyMs()) * time.Millisecond,
 		Subject: check.Subject{Level: o.GetLevel(), Proxy: o.GetProxyId(), Routing: o.GetRoutingName(), URL: o.GetTargetUrl(), EgressIP: o.GetEgressIp()},
 	}

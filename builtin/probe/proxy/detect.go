@@ -21,6 +21,8 @@ const (
 	https     = controlplanev1.Proxy_PROTOCOL_HTTPS
 	socks4    = controlplanev1.Proxy_PROTOCOL_SOCKS4
 	socks5    = controlplanev1.Proxy_PROTOCOL_SOCKS5
+
+	success = controlplanev1.HealthObservation_RESULT_SUCCESS
 )
 
 // candidates lists the protocols to try, starting with the hint.
@@ -35,84 +37,117 @@ func (k *check) candidates() []controlplanev1.Proxy_Protocol {
 	return slices.Insert(others, 0, hint)
 }
 
+// How much an attempt reveals about the proxy, from the most to the least.
+const (
+	certain       = iota
+	socks4Works   // the server may also speak a better protocol
+	loginRejected // SOCKS4 would report this like an unreachable target
+	socks4Replied
+	socks5Replied // but it denies addresses, as Dante does if only SOCKS4 is allowed
+	badCertificate
+	requestRejected
+	hintFailed
+	guessFailed
+)
+
+type attempt struct {
+	reply *pluginv1.CheckReply
+	rank  int
+}
+
 // detect runs the check with each candidate until one succeeds. A server often stays silent
 // when it receives another protocol, so the attempts overlap and share one timeout: the next
-// starts when one fails, or after a short delay.
+// starts when one ends, or after a short delay.
 func (k *check) detect(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	var attempts sync.WaitGroup
-	defer attempts.Wait()
+	var all sync.WaitGroup
+	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := req.GetTimeout().AsDuration()
 	waiting := k.candidates()
-	replies := make(chan *pluginv1.CheckReply, len(waiting))
-	var best *pluginv1.CheckReply
-	for running, halfway := 0, time.After(timeout/2); running+len(waiting) > 0; {
+	ended := make(chan attempt, len(waiting))
+	best := attempt{rank: guessFailed + 1}
+	for running, halfway := 0, time.After(timeout/2); running+len(waiting) > 0 && best.rank != certain; {
 		var next, settle <-chan time.Time
 		if len(waiting) > 0 {
-			attempt := *k
-			attempt.via.Protocol, waiting = waiting[0], waiting[1:]
-			attempts.Go(func() { replies <- attempt.try(ctx, req) })
-			running, next = running+1, time.After(min(timeout/8, time.Second))
-		} else if succeeded(best) {
+			protocol := waiting[0]
+			all.Go(func() { ended <- k.try(ctx, req, protocol) })
+			waiting, running, next = waiting[1:], running+1, time.After(min(timeout/8, time.Second))
+		} else if best.reply.GetResult() == success {
 			settle = halfway
 		}
 		select {
 		case <-next:
 		case <-settle:
-			return best
-		case r := <-replies:
-			running--
-			// A server that also speaks a better protocol may answer SOCKS4 first.
-			if succeeded(r) && (r.Protocol != socks4 || k.via.SOCKS4()) {
-				return r
+			return best.reply
+		case a := <-ended:
+			if running--; a.rank < best.rank {
+				best = a
 			}
-			if best == nil || k.rank(r) > k.rank(best) {
-				best = r
-			}
-			if r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_REFUSED || ctx.Err() != nil {
+			if a.reply.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_REFUSED || ctx.Err() != nil {
 				waiting = nil
 			}
 		}
 	}
-	if !succeeded(best) {
-		best.Protocol = 0
-	}
-	return best
+	return best.reply
 }
 
-func succeeded(r *pluginv1.CheckReply) bool {
-	return r.GetResult() == controlplanev1.HealthObservation_RESULT_SUCCESS
-}
-
-// rank orders replies by how much they reveal about the proxy.
-func (k *check) rank(r *pluginv1.CheckReply) int {
-	return -slices.Index([]bool{
-		succeeded(r),
-		r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH,
-		r.Protocol == https && strings.Contains(r.Detail, "certificate"),
-		r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS || r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS,
-		r.Protocol == k.via.Protocol,
-		true,
-	}, true)
-}
-
-// try runs the check with a protocol that may be wrong. Only HTTP sends a password before
-// the server has replied, so the server must first show that it does not expect TLS.
-func (k *check) try(ctx context.Context, req *pluginv1.CheckRequest) (r *pluginv1.CheckReply) {
-	if k.via.Protocol == plainHTTP && k.via.Authorization() != "" {
-		r = k.requirePlaintext(ctx)
-	}
+// try runs a copy of the check with a protocol that may be wrong.
+func (k check) try(ctx context.Context, req *pluginv1.CheckRequest, protocol controlplanev1.Proxy_Protocol) attempt {
+	hinted := k.via.Protocol == protocol
+	k.via.Protocol = protocol
+	r := k.requirePlaintext(ctx)
 	if r == nil {
 		r = k.run(ctx, req)
 	}
-	r.Protocol = k.via.Protocol
-	return r
+	if r.Result == success {
+		r.Protocol = protocol
+		switch replied := req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_BASIC && r.Detail != established; {
+		case hinted:
+		case protocol == socks4 && replied:
+			return attempt{r, socks4Replied}
+		case protocol == socks4:
+			return attempt{r, socks4Works}
+		case protocol == socks5 && replied && k.deniesAddresses(ctx):
+			return attempt{r, socks5Replied}
+		}
+		return attempt{r, certain}
+	}
+	switch {
+	case r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH:
+		return attempt{r, loginRejected}
+	case protocol == https && strings.Contains(r.Detail, "certificate"):
+		return attempt{r, badCertificate}
+	case r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS:
+		return attempt{r, requestRejected}
+	case hinted:
+		return attempt{r, hintFailed}
+	}
+	return attempt{r, guessFailed}
 }
 
-// requirePlaintext returns nil if the proxy responds to an anonymous request in plaintext,
-// or closes the connection and also rejects a TLS handshake.
+// deniesAddresses reports whether a SOCKS5 server's rules reject a request for an address.
+// A request for an unknown name fails before the rules apply.
+func (k *check) deniesAddresses(ctx context.Context) bool {
+	if end, ok := ctx.Deadline(); ok {
+		k.dialer.HandshakeTimeout = time.Until(end) / 2
+	}
+	conn, err := k.dialer.Tunnel(ctx, k.via, unreachable)
+	var e *upstream.Error
+	if !errors.As(err, &e) {
+		_ = conn.Close()
+		return false
+	}
+	return e.Status != 0 && !e.Target
+}
+
+// requirePlaintext returns a failure if the check could send a TLS proxy's login in plaintext.
+// Only HTTP sends a password before the server has replied. The server must first respond to
+// an anonymous request, or else reject a TLS handshake.
 func (k *check) requirePlaintext(ctx context.Context) *pluginv1.CheckReply {
+	if k.via.Protocol != plainHTTP || k.via.Authorization() == "" {
+		return nil
+	}
 	to, err := k.basicTarget()
 	if err != nil {
 		return reach.Unclear(0, "config: basic_target: %s", err)

@@ -112,6 +112,8 @@ type check struct {
 	dialer upstream.Dialer
 }
 
+const established = "tunnel established"
+
 // basic shakes hands. Whether the target can be reached is not asked: a proxy that
 // tried has taken the credentials.
 func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
@@ -129,7 +131,7 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		return reach.Good(0, "tunnel established")
+		return reach.Good(0, established)
 	case errors.As(err, &e) && e.Target:
 		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))
 	case e != nil && e.Class == controlplanev1.ErrorClass_ERROR_CLASS_RESET && k.BasicTarget == "" && k.via.Absolute():
