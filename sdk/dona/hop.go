@@ -42,6 +42,7 @@ type hop struct {
 	timeout time.Duration             // upstream timeout; 0 = none
 	failure func(*http.Response) bool // nil = default classification
 	inbound http.ResponseWriter       // set when proxying for an outside client
+	visit   *visit                    // set by sendSticky, which makes the first pick
 
 	// Results of send.
 	endpoint Endpoint // of the last attempt
@@ -90,6 +91,9 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 
 // pick decides, and waits briefly for the first snapshot of a service.
 func (h *hop) pick(ctx context.Context) (Pick, error) {
+	if h.visit != nil {
+		return h.visit.next, nil
+	}
 	pick, err := h.service.Pick(ctx, h.request)
 	if !errors.Is(err, ErrNoData) {
 		return pick, err

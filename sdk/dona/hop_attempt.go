@@ -174,7 +174,9 @@ func (a *attempt) ending(otherwise flight.Ending) flight.Ending {
 
 func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	result, first := a.call.End(how, status)
-	if first {
+	if first && a.hop.visit != nil && a.hop.visit.misrouted(a.resp, a.pick.Endpoint.Variant) {
+		a.pick.Cancel()
+	} else if first {
 		a.pick.report(result)
 	}
 	return result
