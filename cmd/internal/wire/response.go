@@ -13,7 +13,7 @@ type Response struct {
 }
 
 // ReadResponse reads the next head, of a response to a request with this method. Errors
-// are as with ReadRequest.
+// are as with ReadRequest. A rejected head stays buffered, for a more lenient parser.
 func (b *Reader) ReadResponse(p *Response, method string) error {
 	text, err := b.head(true)
 	if err != nil {
@@ -22,7 +22,9 @@ func (b *Reader) ReadResponse(p *Response, method string) error {
 	if !b.bareLF && p.parse(text, method) == nil {
 		return nil
 	}
-	err = p.parse(repairHead(text), method)
+	if err = p.parse(repairHead(text), method); err != nil {
+		b.r -= len(text)
+	}
 	p.close = true // an intermediary may have framed the original differently
 	return err
 }
