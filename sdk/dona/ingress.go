@@ -38,7 +38,7 @@ type IngressConfig struct {
 	TLS func(service string) *tls.Config
 	// HTTP2 sends all requests except protocol upgrades over HTTP/2.
 	HTTP2 bool
-	// Rewrite modifies the outbound request after X-Forwarded-* has been set.
+	// Rewrite modifies the outbound request after X-Forwarded-* and Via have been set.
 	Rewrite func(*httputil.ProxyRequest)
 	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
 	Timeout time.Duration
@@ -128,22 +128,40 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		return
 	}
 	result.Service = upstream.service.name
-	x := &exchange{
-		hop:      hop{service: upstream.service, timeout: i.config.Timeout, failure: i.config.Failure, inbound: w},
-		upstream: upstream, result: result,
-	}
+	x := &forwarding{Context: r.Context(), result: result}
+	x.hop.service, x.hop.timeout, x.hop.failure, x.hop.inbound = upstream.service, i.config.Timeout, i.config.Failure, w
 	if i.config.Request != nil {
 		x.hop.request = i.config.Request(r)
 	}
 	if i.only == nil {
 		x.hop.request.IngressRegions = regions
 	}
-	proxy := httputil.ReverseProxy{
-		Rewrite:   func(p *httputil.ProxyRequest) { i.rewrite(p, upstream.scheme) },
-		Transport: x, BufferPool: x, ErrorHandler: x.failed, ErrorLog: i.errorLog,
+	if result.Err = x.prepare(r, upstream.scheme); result.Err != nil {
+		replyBadRequest.write(w, r, result)
+		return
 	}
-	proxy.ServeHTTP(w, r)
+	// An HTTP/2 transport has to close the body to end a stream whose client is not sending.
+	if x.out.Body != nil && r.ProtoMajor != 2 {
+		x.out.Body = &borrowedBody{Reader: r.Body}
+		defer closeBody(x.out.Body)
+	}
+	if i.config.Rewrite != nil {
+		i.config.Rewrite(&x.proxied)
+	}
+	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
+		header["User-Agent"] = noUserAgent
+	}
+	if err := x.send(upstream); err != nil {
+		x.failed(w, x.proxied.Out, err)
+	} else if x.response.StatusCode == http.StatusSwitchingProtocols {
+		x.switchProtocols(w, i.errorLog)
+	} else {
+		x.relay(w)
+	}
 }
+
+// noUserAgent stops net/http from adding its own.
+var noUserAgent = []string{""}
 
 func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, _ *ingressReply) {
 	routes := i.routes.Load()
@@ -171,23 +189,4 @@ func dotted(path string) bool {
 		}
 	}
 	return false
-}
-
-func (i *Ingress) rewrite(p *httputil.ProxyRequest, scheme string) {
-	p.Out.URL.Scheme = scheme
-	p.Out.Host = p.In.Host
-	p.SetXForwarded()
-	// The reverse proxy disables Close on the request body. An HTTP/2 transport needs
-	// it to end a stream whose client is not sending, or the response hangs.
-	if p.In.ProtoMajor == 2 && p.Out.Body != nil {
-		p.Out.Body = p.In.Body
-	}
-	// After an h2c upgrade, further requests would bypass routing and accounting.
-	if strings.Contains(strings.ToLower(p.Out.Header.Get("Upgrade")), "h2c") {
-		p.Out.Header.Del("Upgrade")
-		p.Out.Header.Del("Connection")
-	}
-	if i.config.Rewrite != nil {
-		i.config.Rewrite(p)
-	}
 }

@@ -1,9 +1,6 @@
 package dona
 
-import (
-	"strings"
-	"sync"
-)
+import "sync"
 
 // Every response in flight holds a copy buffer, so short responses and mostly idle
 // event streams get a small one.
@@ -17,17 +14,14 @@ var (
 	largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 )
 
-// Get implements httputil.BufferPool.
-func (x *exchange) Get() []byte {
-	n := x.response.ContentLength
-	if 0 <= n && n <= 2*smallBuffer || strings.HasPrefix(contentType(x.response.Header), "text/event-stream") {
+func getBuffer(small bool) []byte {
+	if small {
 		return smallBuffers.Get().(*[smallBuffer]byte)[:]
 	}
 	return largeBuffers.Get().(*[largeBuffer]byte)[:]
 }
 
-// Put implements httputil.BufferPool.
-func (*exchange) Put(b []byte) {
+func putBuffer(b []byte) {
 	if len(b) == smallBuffer {
 		smallBuffers.Put((*[smallBuffer]byte)(b))
 	} else {

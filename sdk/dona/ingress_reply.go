@@ -58,17 +58,10 @@ func replyTo(r *http.Request, err error) *ingressReply {
 	return replyUpstreamError
 }
 
-// failed is the error handler of the reverse proxy.
-func (x *exchange) failed(w http.ResponseWriter, r *http.Request, err error) {
-	if x.body != nil {
-		_ = x.body.Close() // the reverse proxy leaves a failed protocol upgrade open
-	}
-	reply := replyTo(r, err)
-	if x.request == nil { // rejected before the transport was called
-		reply = replyBadRequest
-	}
+// failed responds to a request that got no usable response from an endpoint.
+func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
 	x.result.Err = err
-	reply.write(w, r, x.result)
+	replyTo(r, err).write(w, r, x.result)
 }
 
 func (e *ingressReply) write(w http.ResponseWriter, r *http.Request, result *IngressResult) {

@@ -1,0 +1,181 @@
+package dona
+
+import (
+	"context"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"net/textproto"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/dodona-project/dodona/sdk/dona/ingress"
+)
+
+// forwarding is one request on its way through an Ingress. It does the work of
+// httputil.ReverseProxy with far fewer allocations, and is also the outbound context.
+type forwarding struct {
+	context.Context
+	hop    hop
+	result *IngressResult
+
+	proxied  httputil.ProxyRequest
+	out      http.Request
+	url      url.URL
+	response *http.Response
+
+	mu        sync.Mutex
+	responded bool // informational responses are no longer forwarded
+}
+
+// cancelNotifier is the request context of dona proxy, which reports its cancellation
+// without the allocations of context.AfterFunc.
+type cancelNotifier interface{ OnCancel(func()) }
+
+// notifying is a forwarding whose parent context is a cancelNotifier.
+type notifying struct{ *forwarding }
+
+func (n notifying) OnCancel(f func()) { n.Context.(cancelNotifier).OnCancel(f) }
+
+// traced recognizes the private context key of package httptrace.
+var traced = httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{})
+
+// Value creates the trace for informational responses only if a transport looks for it.
+func (x *forwarding) Value(key any) any {
+	if traced.Value(key) == nil {
+		return x.Context.Value(key)
+	}
+	return httptrace.WithClientTrace(x.Context, &httptrace.ClientTrace{Got1xxResponse: x.inform}).Value(key)
+}
+
+func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	// The server sends 100 Continue itself, when the body is first read.
+	if w := x.hop.inbound; !x.responded && status != http.StatusContinue {
+		copyEndToEnd(w.Header(), http.Header(header))
+		w.WriteHeader(status)
+		clear(w.Header())
+	}
+	return nil
+}
+
+// send forwards the outbound request and sets x.response.
+func (x *forwarding) send(upstream *ingressUpstream) (err error) {
+	req, base := x.proxied.Out, upstream.http1
+	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingress.IsGRPC(req)) {
+		base = upstream.http2
+	}
+	x.response, err = x.hop.send(base, req)
+	x.result.Endpoint = x.hop.endpoint
+	x.mu.Lock()
+	x.responded = true
+	x.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	// An HTTP/2 transport does not notice cancellation while it reads the request body.
+	if out := x.response.Request; req.ProtoMajor == 2 && x.response.ProtoMajor == 2 && out != nil && out.Body != nil {
+		context.AfterFunc(out.Context(), func() { closeBody(out.Body) })
+	}
+	return nil
+}
+
+// switchProtocols has httputil.ReverseProxy validate a 101 response and relay the connection.
+func (x *forwarding) switchProtocols(w http.ResponseWriter, errorLog *log.Logger) {
+	defer closeBody(x.response.Body)
+	proxy := httputil.ReverseProxy{Rewrite: func(*httputil.ProxyRequest) {}, Transport: x, ErrorHandler: x.failed, ErrorLog: errorLog}
+	proxy.ServeHTTP(w, x.proxied.Out)
+}
+
+// RoundTrip gives switchProtocols the response that has already arrived.
+func (x *forwarding) RoundTrip(*http.Request) (*http.Response, error) { return x.response, nil }
+
+// relay copies the response to the client.
+func (x *forwarding) relay(w http.ResponseWriter) {
+	resp, header := x.response, w.Header()
+	defer closeBody(resp.Body)
+	copyEndToEnd(header, resp.Header)
+	announced := slices.Collect(maps.Keys(resp.Trailer))
+	if len(announced) > 0 {
+		header.Add("Trailer", strings.Join(announced, ", "))
+	}
+	w.WriteHeader(resp.StatusCode)
+	if err := x.copyBody(w); err != nil {
+		if x.Context.Value(http.ServerContextKey) != nil { // only a server recovers from it
+			panic(http.ErrAbortHandler)
+		}
+		return
+	}
+	if len(resp.Trailer) > 0 {
+		_ = http.NewResponseController(w).Flush() // or net/http would add a Content-Length
+	}
+	for name, values := range resp.Trailer {
+		if len(resp.Trailer) != len(announced) || !slices.Contains(announced, name) {
+			name = http.TrailerPrefix + name
+		}
+		header[name] = append(header[name], values...)
+	}
+}
+
+// copyBody flushes a response of unknown length whenever it may have to wait for more.
+func (x *forwarding) copyBody(w http.ResponseWriter) error {
+	resp := x.response
+	events := strings.HasPrefix(contentType(resp.Header), "text/event-stream")
+	buffer := getBuffer(events || 0 <= resp.ContentLength && resp.ContentLength <= 2*smallBuffer)
+	defer putBuffer(buffer)
+	for {
+		if events || resp.ContentLength < 0 {
+			_ = http.NewResponseController(w).Flush() // the next write fails too
+		}
+		n, err := resp.Body.Read(buffer)
+		if n > 0 {
+			if _, err := w.Write(buffer[:n]); err != nil {
+				return err
+			}
+		}
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
+			return nil
+		} else if err != nil {
+			return x.brokeOff(err)
+		}
+	}
+}
+
+// brokeOff records why a response is incomplete. A gRPC response then ends with a status
+// instead of a stream reset, which clients report as INTERNAL and do not retry.
+func (x *forwarding) brokeOff(err error) error {
+	reply := replyTo(x.proxied.Out, err)
+	x.result.Reason, x.result.Err = reply.reason, err
+	if !ingress.IsGRPC(x.proxied.Out) {
+		return err
+	}
+	x.response.Trailer = http.Header{}
+	reply.setGRPCStatus(x.response.Trailer)
+	return nil
+}
+
+// borrowedBody is an HTTP/1 request body that the server closes. Closing it from the
+// transport would block until the client has sent the rest.
+type borrowedBody struct {
+	io.Reader
+	closed atomic.Bool
+}
+
+func (b *borrowedBody) Read(p []byte) (int, error) {
+	if b.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	return b.Reader.Read(p)
+}
+
+func (b *borrowedBody) Close() error {
+	b.closed.Store(true)
+	return nil
+}

@@ -1,0 +1,116 @@
+package dona
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+// maxQueryParameters is the most that package url parses.
+const maxQueryParameters = 10000
+
+// prepare makes the outbound request. Its URL and header are copies.
+func (x *forwarding) prepare(in *http.Request, scheme string) error {
+	if _, ok := x.Context.(cancelNotifier); ok {
+		x.out = *in.WithContext(notifying{x})
+	} else {
+		x.out = *in.WithContext(x)
+	}
+	out := &x.out
+	x.proxied = httputil.ProxyRequest{In: in, Out: out}
+	x.url = *in.URL
+	x.url.Scheme, x.url.RawQuery = scheme, cleanQuery(in.URL.RawQuery)
+	out.URL, out.Header, out.Trailer, out.Close = &x.url, outboundHeader(in), in.Trailer.Clone(), false
+	if in.ContentLength == 0 {
+		out.Body = nil
+	}
+	if !httpguts.HeaderValuesContainsToken(in.Header["Connection"], "Upgrade") {
+		return nil
+	}
+	protocol := in.Header.Get("Upgrade")
+	if strings.ContainsFunc(protocol, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return fmt.Errorf("client tried to switch to invalid protocol %q", protocol)
+	}
+	// After an h2c upgrade, further requests would bypass routing and accounting.
+	if protocol != "" && !strings.Contains(strings.ToLower(protocol), "h2c") {
+		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{protocol}
+	}
+	return nil
+}
+
+func outboundHeader(in *http.Request) http.Header {
+	const added = 4
+	out := make(http.Header, len(in.Header)+added)
+	storage := make([]string, 0, len(in.Header)+added)
+	set := func(name string, values ...string) {
+		storage = append(storage, values...)
+		out[name] = storage[len(storage)-len(values) : len(storage) : len(storage)]
+	}
+	connection := in.Header["Connection"]
+	for name, values := range in.Header {
+		switch {
+		case name == "Te" && httpguts.HeaderValuesContainsToken(values, "trailers"):
+			set(name, "trailers")
+		case name != "Forwarded" && name != "X-Forwarded-For" && !hopByHop(name, connection):
+			set(name, values...)
+		}
+	}
+	if client, _, err := net.SplitHostPort(in.RemoteAddr); err == nil {
+		set("X-Forwarded-For", client)
+	}
+	set("X-Forwarded-Host", in.Host)
+	if in.TLS == nil {
+		set("X-Forwarded-Proto", "http")
+	} else {
+		set("X-Forwarded-Proto", "https")
+	}
+	via := "1.1 dona"
+	if in.ProtoMajor == 2 {
+		via = "2 dona"
+	} else if in.ProtoMinor == 0 {
+		via = "1.0 dona"
+	}
+	if earlier := out["Via"]; len(earlier) > 0 {
+		via = strings.Join(earlier, ", ") + ", " + via
+	}
+	set("Via", via)
+	return out
+}
+
+// hopByHop reports whether a header applies to one connection only.
+func hopByHop(name string, connection []string) bool {
+	switch name {
+	case "Connection", "Proxy-Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
+		return true
+	}
+	return httpguts.HeaderValuesContainsToken(connection, name)
+}
+
+// copyEndToEnd adds the headers that are not hop-by-hop. The maps may then share values.
+func copyEndToEnd(to, from http.Header) {
+	connection, empty := from["Connection"], len(to) == 0
+	for name, values := range from {
+		switch {
+		case hopByHop(name, connection):
+		case empty:
+			to[name] = values
+		default:
+			to[name] = append(to[name], values...)
+		}
+	}
+}
+
+// cleanQuery drops the parameters that package url cannot parse, so that an endpoint
+// receives none that the application could not inspect.
+func cleanQuery(query string) string {
+	if _, err := url.PathUnescape(query); err == nil && !strings.Contains(query, ";") && strings.Count(query, "&") < maxQueryParameters {
+		return query
+	}
+	valid, _ := url.ParseQuery(query)
+	return valid.Encode()
+}
