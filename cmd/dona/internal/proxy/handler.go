@@ -74,11 +74,18 @@ func (w *response) WriteHeader(status int) {
 		}
 		// On a connection that it will reuse, net/http discards the rest of the request
 		// body before it responds, which would corrupt a bidirectional stream.
-		if w.request.ProtoMajor == 1 && (w.uploading() || w.server.stopping.Load()) {
+		if w.request.ProtoMajor == 1 && (w.uploading() || w.server.stopping.Load() || w.ambiguous()) {
 			h.Set("Connection", "close")
 		}
 	}
 	w.ResponseWriter.WriteHeader(status)
+}
+
+// ambiguous reports whether the request may have had both Content-Length and
+// Transfer-Encoding, after which RFC 9112 requires closing. net/http hides the former.
+func (w *response) ambiguous() bool {
+	_, strict := w.ResponseWriter.(*http1Response)
+	return !strict && w.request.ContentLength < 0
 }
 
 func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -15,8 +15,7 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 	// cannot parse, such as those separated by semicolons.
 	p.Out.URL.RawQuery = p.In.URL.RawQuery
 	in, out := p.In.Header, p.Out.Header
-	delete(out, "Expect") // net/http sends 100 Continue when the body is first read
-	delete(out, "Proxy")  // CGI applications would see it as HTTP_PROXY
+	delete(out, "Proxy") // CGI applications would see it as HTTP_PROXY
 	trusted := s.trusts(p.In)
 	for name := range out {
 		switch name {

@@ -2,51 +2,101 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"net"
+	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/dodona-project/dodona/cmd/internal/socket"
 )
 
-// listener limits the number of open connections and the time that a write may
-// block. netutil.LimitListener would hide CloseWrite, which half-close needs.
+// acceptPause is the wait after a failed accept, such as for lack of file descriptors.
+const acceptPause = 50 * time.Millisecond
+
+// listener admits client connections and serves each as an http1Conn. It is also the
+// net.Listener from which net/http gets the connections that an http1Conn cannot serve.
 type listener struct {
 	*net.TCPListener
-	server  *Server
-	running context.Context // all connections are closed when it ends
-	slots   chan struct{}
+	server   *Server
+	handler  http.Handler
+	tls      *tls.Config     // nil = plaintext
+	running  context.Context // all connections are closed when it ends
+	draining context.Context // idle connections are closed soon after it ends
+
+	slots  chan struct{} // one element for each open connection
+	silent atomic.Int64  // connections that have not sent their first request yet
+	others chan net.Conn
+	closed context.Context // ends when net/http stops accepting
+	close  context.CancelFunc
 }
 
-func (s *Server) limit(running context.Context, l *net.TCPListener) net.Listener {
-	return &listener{TCPListener: l, server: s, running: running, slots: make(chan struct{}, s.config.MaxConnections)}
-}
-
-// Accept closes connections over the limit, so that their clients can fail over
-// instead of waiting in the backlog.
-func (l *listener) Accept() (net.Conn, error) {
-	m := l.server.metrics
+// admit runs until the TCP listener is closed. It closes connections over the limit,
+// so that their clients can fail over instead of waiting in the backlog.
+func (l *listener) admit() error {
 	for {
 		tcp, err := l.AcceptTCP()
-		if err != nil {
-			return nil, err
+		var failed *net.OpError
+		if errors.As(err, &failed) && failed.Temporary() {
+			l.server.warn("cannot accept a connection", "error", err)
+			time.Sleep(acceptPause)
+			continue
+		} else if err != nil {
+			return err
 		}
 		select {
 		case l.slots <- struct{}{}:
+			l.silent.Add(1)
+			go l.serve(tcp)
 		default:
-			m.rejected.Inc()
+			l.server.metrics.rejected.Inc()
 			_ = tcp.Close()
 			l.server.warn("connection rejected; raise --max-connections", "limit", cap(l.slots))
-			continue
 		}
-		m.connections.Inc()
-		stop := context.AfterFunc(l.running, func() { _ = tcp.Close() })
-		return &clientConn{Conn: tcp, timeout: l.server.config.ClientTimeout, release: sync.OnceFunc(func() {
-			stop()
-			<-l.slots
-			m.connections.Dec()
-		})}, nil
 	}
 }
 
+func (l *listener) serve(tcp net.Conn) {
+	raw, open := socket.Adopt(tcp), l.server.metrics.connections
+	open.Inc()
+	stop := context.AfterFunc(l.running, func() { _ = raw.Close() })
+	var conn net.Conn = &clientConn{Conn: raw, timeout: l.server.config.ClientTimeout, release: sync.OnceFunc(func() {
+		stop()
+		<-l.slots
+		open.Dec()
+	})}
+	if l.tls != nil {
+		conn = tls.Server(conn, l.tls)
+	}
+	if watcher, ok := raw.(hangupWatcher); !ok {
+		l.silent.Add(-1)
+	} else if conn = serveHTTP1(l, conn, watcher); conn == nil {
+		return
+	}
+	select {
+	case l.others <- conn:
+	case <-l.closed.Done():
+		_ = conn.Close()
+	}
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.others:
+		return conn, nil
+	case <-l.closed.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.close()
+	return nil
+}
+
+// clientConn limits the time that a write may block.
 type clientConn struct {
 	net.Conn // not *net.TCPConn, whose ReadFrom would bypass Write
 	timeout  time.Duration
@@ -58,9 +108,11 @@ func (c *clientConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func (c *clientConn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }
+func (c *clientConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func (c *clientConn) Close() error {
 	c.release()
 	return c.Conn.Close()
 }
+
+func closeWrite(conn net.Conn) error { return conn.(interface{ CloseWrite() error }).CloseWrite() }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,10 +27,23 @@ type metrics struct {
 	duration         *prometheus.HistogramVec
 	connections      prometheus.Gauge
 	rejected         prometheus.Counter
+
+	mu     sync.Mutex
+	series map[seriesKey]series // saves hashing and validating the labels of each request
+}
+
+type seriesKey struct {
+	service, variant, grpcStatus string
+	status                       int
+}
+
+type series struct {
+	requests prometheus.Counter
+	duration prometheus.Observer
 }
 
 func newMetrics(s *Server) *metrics {
-	m := &metrics{registry: prometheus.NewRegistry()}
+	m := &metrics{registry: prometheus.NewRegistry(), series: map[seriesKey]series{}}
 	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), logmetric.Collector())
 	add := promauto.With(m.registry)
 	m.requests = add.NewCounterVec(prometheus.CounterOpts{
@@ -79,8 +93,17 @@ func (s *Server) stale() bool {
 
 func (m *metrics) observe(w *response, elapsed time.Duration) {
 	service, variant := w.result.Service, w.result.Endpoint.Variant
-	m.requests.WithLabelValues(service, variant, cmp.Or(w.grpcStatus(), strconv.Itoa(w.status))).Inc()
-	m.duration.WithLabelValues(service, variant).Observe(elapsed.Seconds())
+	key := seriesKey{service, variant, w.grpcStatus(), w.status}
+	m.mu.Lock()
+	s, known := m.series[key]
+	if !known {
+		s.requests = m.requests.WithLabelValues(service, variant, cmp.Or(key.grpcStatus, strconv.Itoa(w.status)))
+		s.duration = m.duration.WithLabelValues(service, variant)
+		m.series[key] = s
+	}
+	m.mu.Unlock()
+	s.requests.Inc()
+	s.duration.Observe(elapsed.Seconds())
 	if w.result.Reason != "" {
 		m.errors.WithLabelValues(service, w.result.Reason).Inc()
 	}
@@ -94,7 +117,7 @@ func (s *Server) adminHandler() http.Handler {
 		ctx, cancel := context.WithTimeout(r.Context(), readyWait)
 		defer cancel()
 		switch {
-		case s.stopping.Load():
+		case s.unready.Load():
 			http.Error(w, "shutting down", http.StatusServiceUnavailable)
 		case s.Ready(ctx) != nil:
 			http.Error(w, "waiting for the routing configuration", http.StatusServiceUnavailable)

@@ -1,11 +1,13 @@
 // Package proxy is the server behind dona proxy. Routing and forwarding are done by
 // dona.Ingress; this package adds what a public listener needs: TLS, limits for slow
-// clients, trusted forwarding headers, metrics, an access log and graceful shutdown.
+// clients, trusted forwarding headers, metrics, an access log and graceful shutdown. On Linux
+// it serves ordinary HTTP/1.1 requests itself, and leaves all others to net/http.
 package proxy
 
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"log"
 	"log/slog"
@@ -27,6 +29,7 @@ const (
 	headerTimeout  = 10 * time.Second // also limits the TLS handshake
 	maxHeaderBytes = 64 << 10
 	idleTimeout    = 620 * time.Second // above the 600 s for which cloud load balancers reuse connections
+	shutdownGrace  = 2 * time.Second   // for a request that is on its way on an idle connection
 	abortWait      = 2 * time.Second   // for handlers to return after their connections were closed
 )
 
@@ -57,7 +60,8 @@ type Server struct {
 	warnings  *rate.Limiter
 
 	inFlight atomic.Int64
-	stopping atomic.Bool
+	stopping atomic.Bool // responses close their connection
+	unready  atomic.Bool
 }
 
 // New returns a server that routes with client.
@@ -87,7 +91,7 @@ func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) erro
 	// Ending this context cancels every request and closes every connection.
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	failed := make(chan error, 2)
+	failed := make(chan error, 3)
 	if admin != nil {
 		server := s.httpServer(s.adminHandler())
 		server.ReadTimeout, server.WriteTimeout = headerTimeout, headerTimeout
@@ -99,30 +103,48 @@ func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) erro
 	server.BaseContext = func(net.Listener) context.Context { return running }
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
-	limited := s.limit(running, public)
-	if cert := s.config.Certificate; cert != nil {
-		server.Protocols.SetHTTP2(true)
-		server.TLSConfig = &tls.Config{GetCertificate: cert.get, MinVersion: tls.VersionTLS12}
-		work.Go(func() { cert.watch(running, s.config.Log) })
-		work.Go(func() { failed <- server.ServeTLS(limited, "", "") })
-	} else {
-		server.Protocols.SetUnencryptedHTTP2(true)
-		work.Go(func() { failed <- server.Serve(limited) })
+	server.Protocols.SetHTTP2(s.config.Certificate != nil)
+	server.Protocols.SetUnencryptedHTTP2(s.config.Certificate == nil)
+	l := &listener{
+		TCPListener: public, server: s, handler: server.Handler, running: context.WithValue(running, http.ServerContextKey, server),
+		slots: make(chan struct{}, s.config.MaxConnections), others: make(chan net.Conn),
 	}
+	l.closed, l.close = context.WithCancel(running)
+	var drain context.CancelFunc
+	l.draining, drain = context.WithCancel(running)
+	defer drain()
+	if cert := s.config.Certificate; cert != nil {
+		l.tls = &tls.Config{GetCertificate: cert.get, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
+		work.Go(func() { cert.watch(running, s.config.Log) })
+	}
+	work.Go(func() { failed <- server.Serve(l) })
+	work.Go(func() { failed <- l.admit(); drain() })
 
 	var err error
 	select {
 	case err = <-failed:
 	case <-ctx.Done():
 	}
-	s.shutdown(server, abort)
+	s.stopping.Store(true)
+	s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
+	if !errors.Is(context.Cause(ctx), ErrReplaced) {
+		s.unready.Store(true)
+		time.Sleep(s.config.ShutdownDelay)
+	} else if admin != nil {
+		_ = admin.Close()
+	}
+	_ = public.Close()
+	<-l.draining.Done()
+	s.shutdown(server, l, abort)
 	return err
 }
+
+func (s *Server) headerTimeout() time.Duration { return min(headerTimeout, s.config.ClientTimeout) }
 
 func (s *Server) httpServer(handler http.Handler) *http.Server {
 	return &http.Server{
 		Handler:           handler,
-		ReadHeaderTimeout: min(headerTimeout, s.config.ClientTimeout),
+		ReadHeaderTimeout: s.headerTimeout(),
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          log.New(serverLog{s}, "", 0),
@@ -131,24 +153,30 @@ func (s *Server) httpServer(handler http.Handler) *http.Server {
 	}
 }
 
-func (s *Server) shutdown(server *http.Server, abort func()) {
-	s.stopping.Store(true)
-	s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
-	time.Sleep(s.config.ShutdownDelay)
+func (s *Server) shutdown(server *http.Server, l *listener, abort func()) {
 	deadline := time.Now().Add(s.config.ShutdownTimeout)
+	// Shutdown drops the requests that net/http has not started, so let them arrive first.
+	quiet := time.Now()
+	await(deadline, func() bool {
+		if l.silent.Load() > 0 {
+			quiet = time.Now()
+		}
+		return len(l.slots) == 0 || time.Since(quiet) >= shutdownGrace
+	})
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	_ = server.Shutdown(ctx)
-	s.awaitRequests(deadline) // Shutdown does not wait for upgraded connections
+	finished := func() bool { return len(l.slots) == 0 && s.inFlight.Load() == 0 }
+	await(deadline, finished)
 	if n := s.inFlight.Load(); n > 0 {
 		s.config.Log.Warn("shutdown timeout reached; closing the remaining connections", "in_flight", n)
 	}
 	abort()
-	s.awaitRequests(time.Now().Add(abortWait))
+	await(time.Now().Add(abortWait), finished)
 }
 
-func (s *Server) awaitRequests(deadline time.Time) {
-	for s.inFlight.Load() > 0 && time.Now().Before(deadline) {
+func await(deadline time.Time, done func() bool) {
+	for !done() && time.Now().Before(deadline) {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
