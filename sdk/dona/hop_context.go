@@ -6,11 +6,6 @@ import (
 	"sync/atomic"
 )
 
-// cancelNotifier is a context that can call one function when it ends, without a channel or a
-// goroutine. The function must not block. nil removes it. The server and the transport of
-// dona proxy use this method instead of Done.
-type cancelNotifier interface{ OnCancel(func()) }
-
 // attemptContext is context.WithCancelCause that allocates nothing until Done is called.
 type attemptContext struct {
 	context.Context
@@ -37,7 +32,8 @@ func (c *attemptContext) cancel(cause error) {
 	}
 }
 
-// OnCancel implements cancelNotifier. The parent must implement it too.
+// OnCancel sets the one function that is called when the context ends; nil removes it. The
+// function must not block. The parent must be a cancelNotifier too.
 func (c *attemptContext) OnCancel(notify func()) {
 	c.Context.(cancelNotifier).OnCancel(notify)
 	c.mu.Lock()

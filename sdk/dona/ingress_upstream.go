@@ -2,14 +2,10 @@ package dona
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
-	"io"
 	"net"
 	"net/http"
 	"time"
-
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 const ingressIdleConns = 1024 // per endpoint
@@ -71,56 +67,3 @@ func (i *Ingress) closeIdleConnections() {
 		closeIdle(u.http2)
 	}
 }
-
-// exchange is one request on its way through the reverse proxy. Once the response
-// has arrived, it is also the response body.
-type exchange struct {
-	hop      hop
-	upstream *ingressUpstream
-	result   *IngressResult
-
-	request  *http.Request
-	response *http.Response
-	body     io.ReadCloser
-}
-
-func (x *exchange) RoundTrip(req *http.Request) (*http.Response, error) {
-	x.request = req
-	base := x.upstream.http1
-	if req.Header.Get("Upgrade") == "" && (x.upstream.preferHTTP2 || ingress.IsGRPC(req)) {
-		base = x.upstream.http2
-	}
-	resp, err := x.hop.send(base, req)
-	x.result.Endpoint = x.hop.endpoint
-	if err != nil {
-		return nil, err
-	}
-	x.response, x.body = resp, resp.Body
-	if resp.StatusCode != http.StatusSwitchingProtocols {
-		resp.Body = x
-	}
-	// An HTTP/2 transport does not notice cancellation while it reads the request body.
-	if out := resp.Request; req.ProtoMajor == 2 && resp.ProtoMajor == 2 && out != nil && out.Body != nil {
-		context.AfterFunc(out.Context(), func() { closeBody(out.Body) })
-	}
-	return resp, nil
-}
-
-// Read records why a response broke off. A gRPC response then ends with a status
-// instead of a stream reset, which clients report as INTERNAL and do not retry.
-func (x *exchange) Read(p []byte) (int, error) {
-	n, err := x.body.Read(p)
-	if err == nil || err == io.EOF {
-		return n, err
-	}
-	reply := replyTo(x.request, err)
-	x.result.Reason, x.result.Err = reply.reason, err
-	if ingress.IsGRPC(x.request) {
-		x.response.Trailer = http.Header{}
-		reply.setGRPCStatus(x.response.Trailer)
-		return n, io.EOF
-	}
-	return n, err
-}
-
-func (x *exchange) Close() error { return x.body.Close() }
