@@ -149,7 +149,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		i.config.Rewrite(&x.proxied)
 	}
 	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
-		header["User-Agent"] = noUserAgent
+		header["User-Agent"] = nil // stops net/http from adding its own
 	}
 	if err := x.send(upstream); err != nil {
 		x.failed(w, x.proxied.Out, err)
@@ -159,9 +159,6 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		x.relay(w)
 	}
 }
-
-// noUserAgent stops net/http from adding its own.
-var noUserAgent = []string{""}
 
 func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, _ *ingressReply) {
 	routes := i.routes.Load()
