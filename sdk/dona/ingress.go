@@ -27,6 +27,9 @@ type IngressConfig struct {
 	// Request returns the unit, attributes and regions for an HTTP request; nil =
 	// none. The ingress adds the rule's regions and the endpoints already tried.
 	Request func(*http.Request) Request
+	// Sticky issues a cookie that keeps a browser's pages and their assets on one
+	// variant. Its random unit applies to requests for which Request returns none.
+	Sticky bool
 	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
 	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS or HTTP2.
 	Transport http.RoundTripper
@@ -151,7 +154,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
 		header["User-Agent"] = nil // stops net/http from adding its own
 	}
-	if err := x.send(upstream); err != nil {
+	if err := x.send(upstream, i.config.Sticky); err != nil {
 		x.failed(w, x.proxied.Out, err)
 	} else if x.response.StatusCode == http.StatusSwitchingProtocols {
 		x.switchProtocols(w, i.errorLog)

@@ -67,12 +67,16 @@ func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
 }
 
 // send forwards the outbound request and sets x.response.
-func (x *forwarding) send(upstream *ingressUpstream) (err error) {
+func (x *forwarding) send(upstream *ingressUpstream, sticky bool) (err error) {
 	req, base := x.proxied.Out, upstream.http1
 	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingress.IsGRPC(req)) {
 		base = upstream.http2
 	}
-	x.response, err = x.hop.send(base, req)
+	if sticky {
+		x.response, err = x.hop.sendSticky(base, req)
+	} else {
+		x.response, err = x.hop.send(base, req)
+	}
 	x.result.Endpoint = x.hop.endpoint
 	x.mu.Lock()
 	x.responded = true
