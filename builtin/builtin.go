@@ -40,7 +40,7 @@ var version = strings.TrimPrefix(buildinfo.Version(), "v")
 const ProbeAllow = "PROBE_ALLOW"
 
 // probeCalls is how many checks a built-in probe makes at once.
-const probeCalls = 256
+const probeCalls = 1024
 
 // commandCalls is how many commands an exec built-in runs concurrently.
 const commandCalls = 64

@@ -58,7 +58,7 @@ func (h *Host) wire() error {
 	var checks struct{ *check.Broker }
 	p.pool = pool.New(pool.Options{
 		Store: actions, Audit: st.Audit, HostID: st.HostID, Secrets: &supplier, Sources: &supplier, Compiler: p.strategies,
-		Strategy: p.strategies.Validate, Probe: probes.ValidateIfInstalled, Checks: &checks, CheckInterval: c.CheckInterval,
+		Strategy: p.strategies.Validate, Probe: probes.ValidateIfInstalled, Checks: &checks, CheckInterval: c.CheckInterval, CheckTimeout: c.CheckTimeout,
 		MaxCounters: c.ControlPlane.MaxRuntimeCounters, Logger: h.log.Named("pool"), Registerer: h.metrics,
 	})
 	if supplier.Supplier, err = h.newSupplier(p.pool); err != nil {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,7 +20,7 @@ import (
 )
 
 // TestProxiesAreChecked: what is imported is checked by a real probe process, becomes
-// available and reaches a worker; what a target refuses is denied to its routing only,
+// available and reaches a worker; a target that refuses every proxy raises an alarm,
 // and a proxy that dies is kept from traffic until it is back.
 func TestProxiesAreChecked(t *testing.T) {
 	if testing.Short() {
@@ -99,6 +100,10 @@ routings:
 	defer func() { end(); <-ended }()
 	testwait.Until(t, "the worker to have them", func() bool { v := w.View(); return v != nil && v.Proxies() == 5 })
 
+	testwait.Until(t, "the URL checks to pass", func() bool {
+		return !slices.ContainsFunc(in("AVAILABLE"), func(p *controlplanev1.ProxyStatus) bool { return len(p.Proxy.DeniedRoutings) > 0 })
+	})
+
 	// One dies: it is suspect, then unhealthy, and the others go on.
 	dead := good[0].Proxy()
 	good[0].Close()
@@ -125,22 +130,17 @@ routings:
 	if n := len(in("AVAILABLE")); n != 4 {
 		t.Errorf("%d are available, and only a target is down", n)
 	}
-	testwait.Until(t, "the routing to be denied, once that has gone on", func() bool {
-		n := 0
-		for _, p := range in("AVAILABLE") {
-			if len(p.Proxy.DeniedRoutings) == 1 && p.Proxy.DeniedRoutings[0] == "site" {
-				n++
-			}
+	alarmed := func() bool {
+		resp, err := pools.GetAvailability(ctx, &controlplanev1.GetAvailabilityRequest{})
+		check(t, err)
+		return strings.Contains(fmt.Sprint(resp.Upstreams[0].Alarms), "fails through every proxy")
+	}
+	testwait.Until(t, "an alarm about the URL", alarmed)
+	for _, p := range in("AVAILABLE") {
+		if len(p.Proxy.DeniedRoutings) > 0 {
+			t.Errorf("the target is down, and a proxy is blamed: %s", p.LastError)
 		}
-		return n == 2
-	})
+	}
 	shut.Store(false)
-	testwait.Until(t, "the routing to be allowed again", func() bool {
-		for _, p := range in("AVAILABLE") {
-			if len(p.Proxy.DeniedRoutings) > 0 {
-				return false
-			}
-		}
-		return true
-	})
+	testwait.Until(t, "the alarm to clear", func() bool { return !alarmed() })
 }

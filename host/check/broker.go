@@ -94,6 +94,9 @@ type Scope struct {
 	Level controlplanev1.CheckLevel // 0 = BASIC
 	Cap   string                    // scopes of this name share Most; empty = there is no bound
 	Most  int                       // tasks leased at once
+
+	Timeout time.Duration // of one attempt; 0 = Rules.Timeout
+	PerHost int           // raises the number of tasks that a host's checker runs concurrently
 }
 
 // level is the one at which the targets of the scope are checked.

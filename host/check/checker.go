@@ -30,14 +30,15 @@ type Namer interface {
 }
 
 const (
-	inFlightMost  = 256 // checks at once
-	inFlightScope = 64  // of one scope, so that one whose targets hang leaves room
+	inFlightMost  = 1024 // concurrent checks
+	inFlightScope = 64   // of one scope, so that hanging targets leave slots for others
+	inFlightWide  = 512  // limit of Scope.PerHost
 	reportPause   = 20 * time.Millisecond
 	reportMost    = 512
 )
 
 // Checker makes the checks of one host. A target that hangs holds one of many
-// places, and a scope of them no more than a quarter.
+// places, and a scope of them no more than half.
 type Checker struct {
 	broker *Broker
 	prober Prober

@@ -266,9 +266,6 @@ func (c *claiming) offer(member string) (*offer, error) {
 		return nil, nil // of another version of the host
 	}
 	o := &offer{group: g, plane: plane, free: c.Claim.Scope - c.Held[member]}
-	if o.free <= 0 {
-		return nil, nil
-	}
 	var err error
 	switch o.Scope, err = plane.Scope(c.tx, g.scope); {
 	case errors.Is(err, store.ErrDamaged):
@@ -276,7 +273,10 @@ func (c *claiming) offer(member string) (*offer, error) {
 	case err != nil:
 		return nil, err
 	}
-	if o.Probe == "" || len(c.Levels) > 0 && !slices.Contains(c.Levels, o.level()) || !checkedInside(c.own, o.Probe) && !checkedOutside(c.own, o.Probe, o.level()) {
+	if !c.own.Outside {
+		o.free = max(o.free, min(o.PerHost, inFlightWide)-c.Held[member])
+	}
+	if o.free <= 0 || o.Probe == "" || len(c.Levels) > 0 && !slices.Contains(c.Levels, o.level()) || !checkedInside(c.own, o.Probe) && !checkedOutside(c.own, o.Probe, o.level()) {
 		return nil, nil
 	}
 	if err := c.cap(o); err != nil {
@@ -354,10 +354,12 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 	if !c.may(o, t) {
 		return nil, true, nil
 	}
+	rules := c.o.Rules
+	rules.Timeout = cmp.Or(o.Timeout, rules.Timeout)
 	give := &Task{
 		Plane: o.group.plane, Scope: o.group.scope, ID: id, Address: t.Address, Probe: o.Probe, Config: o.Config, Variant: t.Variant, Labels: t.Labels,
-		Level: o.level(), Routing: t.Routing, URL: t.Url, Timeout: c.o.Rules.Timeout, Attempts: c.o.Rules.Attempts,
-		Deadline: time.UnixMilli(c.now).Add(c.o.Rules.Deadline()), Overdue: time.Duration(c.now-t.DueMs) * time.Millisecond,
+		Level: o.level(), Routing: t.Routing, URL: t.Url, Timeout: rules.Timeout, Attempts: rules.Attempts,
+		Deadline: time.UnixMilli(c.now).Add(rules.Deadline()), Overdue: time.Duration(c.now-t.DueMs) * time.Millisecond,
 	}
 	if r, ok := o.plane.(Reducer); ok {
 		give.Proxy = &controlplanev1.Proxy{ProxyId: t.ProxyId}
@@ -390,7 +392,7 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 		return nil, false, err
 	}
 	t.Generation++
-	t.Holder, t.IssuedMs, t.LeaseMs, t.Windowed = c.Checker, c.now, c.now+milliseconds(c.o.Rules.lease()), c.own.Outside
+	t.Holder, t.IssuedMs, t.LeaseMs, t.Windowed = c.Checker, c.now, c.now+milliseconds(rules.lease()), c.own.Outside
 	if t.Capped, t.Cap = o.Cap != "", o.Cap; t.Capped {
 		if err := c.claimed(o); err != nil {
 			return nil, false, err

@@ -54,12 +54,33 @@ func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p pla
 	if s.Word, err = b.word(tx, margins, g, t, s); err != nil {
 		return Effect{}, err
 	}
+	if s.Counts && t.Url != "" {
+		if err := trackURL(tx, g, t, s); err != nil {
+			return Effect{}, err
+		}
+	}
 	effect, err := plane.Observe(tx, s)
 	if err == nil && s.Counts && s.Good {
 		err = b.well(tx, margins, g, t, effect, rules, o.AtMs)
 	}
 	t.Health = s.Run
 	return effect, err
+}
+
+// passedResolution limits how often a lane's record is written.
+const passedResolution = time.Second
+
+// trackURL records when a lane's URL was last reached, and marks a run of failures that began
+// before then. The next failure of a marked run cannot be due to an outage that has ended.
+func trackURL(tx store.Tx, g group, t *statev1.Check, s Sighting) error {
+	record, err := loadGroup(tx, g)
+	l := record.GetLanes()[t.Lane]
+	s.Run.PassedElsewhere = !s.Good && l.GetPassedMs() >= s.Run.FailingMs
+	if err != nil || l == nil || !s.Good || t.IssuedMs < l.PassedMs+passedResolution.Milliseconds() {
+		return err
+	}
+	l.PassedMs = t.IssuedMs
+	return store.Save(tx, g.key(), record)
 }
 
 // well takes tasks out of those that are bad, after a good check.
@@ -72,7 +93,7 @@ func (b *Broker) well(tx store.Tx, margins brakeMargins, g group, t *statev1.Che
 		}
 	}
 	switch {
-	case t.GetHealth().GetFailures() > 0 && !e.Bad:
+	case t.GetHealth().GetHealth() == suspect && !e.Bad:
 		if err := tx.IndexDelete(g.bad(t.Lane), t.Id); err != nil {
 			return err
 		}
@@ -187,7 +208,7 @@ func (b *Broker) count(tx store.Tx, plane Plane, g group, targets []Target) erro
 	same := len(lanes) == len(record.Lanes)
 	for name, l := range lanes {
 		old := record.Lanes[name]
-		l.BrakedMs = old.GetBrakedMs()
+		l.BrakedMs, l.PassedMs = old.GetBrakedMs(), old.GetPassedMs()
 		same = same && old != nil && old.Targets == l.Targets
 	}
 	if same {
@@ -250,6 +271,9 @@ func (b *Broker) Braked(tx store.ReadTx, plane, scope string) (bool, error) {
 	return false, err
 }
 
+// urlDown starts the alarm for a check site that appears to be down.
+const urlDown = "the URL fails through every proxy"
+
 // lookLanes looks at a Reducer's scope where something fails: its alarm, and how much of
 // it each checker fails. unit is what counts as one where a checker fails several.
 func (b *Broker) lookLanes(ctx context.Context, g group) (alarm, unit string, tally map[string]Tally, err error) {
@@ -275,7 +299,14 @@ func (b *Broker) lookLanes(ctx context.Context, g group) (alarm, unit string, ta
 			}
 			failing += len(bad)
 			settled = settled || l.BrakedMs != 0 && 2*len(bad) <= int(l.Targets)
-			if l.BrakedMs != 0 {
+			if n := len(bad); how.level() != basic && n > 0 && n >= int(l.Targets) && l.PassedMs < int64(bad[n-1].Score) {
+				t, err := loadCheck(tx, place{g.plane, g.scope, bad[n-1].Member})
+				if err != nil {
+					return err
+				}
+				url, _, _ := strings.Cut(t.GetUrl(), "?") // the query may contain a token
+				alarm = fmt.Sprintf("%s, so earlier verdicts are kept and it admits no new proxy: %s: %s", urlDown, url, reason(t.GetSeen()))
+			} else if l.BrakedMs != 0 && alarm == "" {
 				alarm = fmt.Sprintf("%d of %d started failing within one check round and have not recovered: failures need confirmation while more than half are failing", len(bad), l.Targets)
 			}
 		}

@@ -34,7 +34,10 @@ func (b *Broker) prefetchReports(tx store.ReadTx, reports []Report) error {
 	for _, r := range reports {
 		if b.o.Planes[r.Plane] != nil {
 			keys = b.appendTaskKeys(keys, place{r.Plane, r.Scope, r.ID})
-			perScope[group{r.Plane, r.Scope}]++
+			g := group{r.Plane, r.Scope}
+			if perScope[g]++; perScope[g] == 1 && r.Subject.Level != basic {
+				keys = append(keys, g.key())
+			}
 		}
 	}
 	_, err := tx.GetMany(keys...)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -137,7 +138,7 @@ func (b *Broker) tell(alarms map[group]string) {
 	b.mu.Unlock()
 	b.metrics.alarms.Set(float64(len(alarms)))
 	for g, alarm := range alarms {
-		if before[g] == "" {
+		if before[g] == "" || strings.HasPrefix(alarm, urlDown) && !strings.HasPrefix(before[g], urlDown) {
 			b.log.Warn("health check alarm raised", "plane", g.plane, "scope", g.scope, "alarm", alarm)
 		}
 	}

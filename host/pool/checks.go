@@ -20,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/plugins/probe"
 )
 
 // Pool implements check.Reducer: proxies are checked, and what that comes to is
@@ -33,6 +34,10 @@ const CheckPlane = "pool"
 
 // egressTimes is how many intervals of BASIC checks one of EGRESS checks has.
 const egressTimes = 4
+
+// checkStages multiplies the timeout of an endpoint's check, because a proxy's check has a
+// dial, a handshake and a request. The default equals a gateway's dial and handshake limits.
+const checkStages = 3
 
 // Checks is the broker of checks.
 type Checks interface {
@@ -62,18 +67,21 @@ func targetID(proxy, routing, url string) (id, lane string) {
 	return proxy + ":" + lane, lane
 }
 
-// targetsOf are the targets that the proxies of an upstream are checked with, by routing.
-func (have *published) targetsOf(upstream string) (all []routed) {
+// admissionOf collects the checks of an upstream and the targets of its routings.
+func (have *published) admissionOf(u *poolconfig.Upstream) admission {
+	a, unchecked := admission{Check: u.Check}, false
 	for i := range have.config.Routings {
 		r := &have.config.Routings[i]
-		if !r.Enabled || !slices.ContainsFunc(r.Upstreams, func(ref poolconfig.Ref) bool { return ref.Name == upstream }) {
+		if !r.Enabled || !slices.ContainsFunc(r.Upstreams, func(ref poolconfig.Ref) bool { return ref.Name == u.Name }) {
 			continue
 		}
+		unchecked = unchecked || len(r.Targets) == 0
 		for _, t := range r.Targets {
-			all = append(all, routed{r.Name, t})
+			a.targets = append(a.targets, routed{r.Name, t})
 		}
 	}
-	return all
+	a.gated = len(a.targets) > 0 && !unchecked
+	return a
 }
 
 // routed is a target of a routing.
@@ -109,7 +117,7 @@ func (have *published) checks(u *poolconfig.Upstream, level string) bool {
 	case level == egressScope:
 		return u.Check.EgressURL != ""
 	case level == targetScope:
-		return len(have.targetsOf(u.Name)) > 0
+		return len(have.admissionOf(u).targets) > 0
 	}
 	return false
 }
@@ -142,6 +150,9 @@ func (p *Pool) Scope(tx store.ReadTx, scope string) (check.Scope, error) {
 		Version: max(moved[0].Version, moved[1].Version), Probe: u.Check.Probe, Cap: u.Name, Most: int(u.Check.MaxInFlight),
 		Level: map[string]controlplanev1.CheckLevel{basicScope: health.Basic, egressScope: health.Egress, targetScope: health.Target}[level],
 	}
+	if s.Timeout = min(checkStages*p.o.CheckTimeout, probe.MaxTimeout); s.Probe == poolconfig.DefaultProbe {
+		s.PerHost = s.Most // a custom probe may accept few concurrent calls
+	}
 	if len(u.Check.ProbeConfig) > 0 {
 		s.Config, err = structpb.NewStruct(u.Check.ProbeConfig)
 	}
@@ -171,7 +182,7 @@ func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err e
 	if err != nil {
 		return nil, err
 	}
-	targets := have.targetsOf(u.Name)
+	targets := have.admissionOf(u).targets
 	for _, s := range proxies {
 		if !checked(s.State) {
 			continue
@@ -216,12 +227,21 @@ func (p *Pool) Prepare(tx store.ReadTx, t *check.Task) (check.Ready, error) {
 		return check.Gone, nil
 	}
 	if t.Level == health.Target {
-		targets := have.targetsOf(u.Name)
+		targets := have.admissionOf(u).targets
 		i := slices.IndexFunc(targets, func(to routed) bool { return to.routing == t.Routing && to.URL == t.URL })
 		if i < 0 {
 			return check.Gone, nil
 		}
 		t.ExpectStatus = targets[i].ExpectStatus
+		if body := targets[i].ExpectBody; body != "" {
+			if t.Probe != poolconfig.DefaultProbe {
+				return check.Later, nil // another probe might ignore it
+			}
+			// An older probe rejects the unknown setting, which makes its check inconclusive.
+			config := &structpb.Struct{Fields: map[string]*structpb.Value{"expect_body": structpb.NewStringValue(body)}}
+			proto.Merge(config, t.Config)
+			t.Config = config
+		}
 	}
 	version, err := credentialVersion(tx, s.SecretRef)
 	if err != nil {
@@ -261,13 +281,6 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 		return check.Effect{}, err
 	}
 	level := cmp.Or(o.Task.Level, health.Basic)
-	var enabled []controlplanev1.CheckLevel
-	if u.Check.Basic {
-		enabled = append(enabled, health.Basic)
-	}
-	if u.Check.EgressURL != "" {
-		enabled = append(enabled, health.Egress)
-	}
 	seen := health.Seen{
 		Level: level, Counts: o.Counts, Good: o.Good, Run: o.Run, AtMs: o.AtMs, Reason: o.Reason,
 		Believed: o.Counts && !o.Good && o.Word.Believed(o.Rules, o.Run),
@@ -275,8 +288,20 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 	if level == health.Target {
 		seen.Routing, seen.URL = o.Task.Routing, o.Task.Url
 	}
-	after := health.Reduce(o.Rules, enabled, before, seen)
+	if level != health.Basic {
+		// The site may be down. If it is not, a proxy that is not in use needs no protection.
+		seen.Believed = o.Task.Health.GetPassedElsewhere() && (seen.Believed || before.Health.Unadmitted)
+	}
+	rules := have.admissionOf(u)
+	after := rules.reduce(o.Rules, before, seen)
 	effect := check.Effect{Wait: health.Wait(o.Rules, after, level, o.Run)}
+	waived := rules.waivesBasic(after.Health)
+	switch {
+	case waived && level == health.Basic:
+		effect.Wait = o.Rules.Longest
+	case after.Health.Unadmitted && o.Good: // it is waiting for another check
+		effect.Wait = o.Rules.Interval
+	}
 	if !proto.Equal(before.Health, after.Health) {
 		if err := store.Save(tx, healthKey(proxy.Id), after.Health); err != nil {
 			return effect, err
@@ -287,30 +312,34 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 		effect.Sooner = siblings(have, u, proxy.Id, after.State)
 	}
 	// A trial request may have restored it since the last check.
-	if after.State == ownership.Available && (before.State != after.State || before.Health.EjectedUntilMs != 0) {
+	if after.State == ownership.Available && (before.State != after.State || before.Health.EjectedUntilMs != 0 || waived) {
 		effect.Well = vital(u.Name, proxy.Id)
 	}
-	return effect, p.found(tx, have, proxy, after, o.EgressIP, o.AtMs)
+	return effect, p.found(tx, rules, proxy, after, o.EgressIP, o.AtMs)
 }
 
 // found writes what is known of a proxy now, where that is something else than before:
 // every change of a proxy is looked at by all hosts.
-func (p *Pool) found(tx store.Tx, have *published, proxy *statev1.ProxyState, h health.Proxy, egressIP string, now int64) error {
-	targets := have.targetsOf(proxy.Upstream)
+func (p *Pool) found(tx store.Tx, a admission, proxy *statev1.ProxyState, h health.Proxy, egressIP string, now int64) error {
 	denied := health.Denied(h.Health, func(routing, url string) bool {
-		return slices.ContainsFunc(targets, func(t routed) bool { return t.routing == routing && t.URL == url })
+		return slices.ContainsFunc(a.targets, func(t routed) bool { return t.routing == routing && t.URL == url })
 	})
-	if h.State == proxy.State && equalStrings(denied, proxy.DeniedRoutings) && (egressIP == "" || egressIP == proxy.EgressIp) || h.State == ownership.New {
+	cause, sameCause := h.Health.LastError, true
+	if h.State == ownership.Available && len(denied)+len(proxy.DeniedRoutings) > 0 {
+		cause = a.exclusionText(h.Health)
+		sameCause = cause == proxy.LastError
+	}
+	if h.State == proxy.State && sameCause && equalStrings(denied, proxy.DeniedRoutings) && (egressIP == "" || egressIP == proxy.EgressIp) || h.State == ownership.New {
 		return nil
 	}
-	return p.Find(tx, proxy.Id, ownership.Finding{State: h.State, EgressIP: egressIP, LastError: h.Health.LastError, Denied: denied, AtMs: now})
+	return p.Find(tx, proxy.Id, ownership.Finding{State: h.State, EgressIP: egressIP, LastError: cause, Denied: denied, AtMs: now})
 }
 
 // siblings are the other checks of a proxy that matter once its state is another one:
 // those that bring it back, or, when it is available, what it may be used for.
 func siblings(have *published, u *poolconfig.Upstream, id string, state controlplanev1.ProxyStatus_State) (tasks []string) {
 	if state == ownership.Available {
-		for _, t := range have.targetsOf(u.Name) {
+		for _, t := range have.admissionOf(u).targets {
 			task, _ := targetID(id, t.routing, t.URL)
 			tasks = append(tasks, scopeOf(u.Name, targetScope)+"/"+task)
 		}
@@ -337,6 +366,18 @@ func (p *Pool) braked(tx store.ReadTx, upstream string) (on bool, err error) {
 		on = on || is
 	}
 	return on, err
+}
+
+// checkAlarms returns this host's health check alarms for an upstream.
+func (p *Pool) checkAlarms(upstream string) (alarms []string) {
+	if broker, ok := p.o.Checks.(interface{ Alarms() []string }); ok {
+		for _, line := range broker.Alarms() {
+			if alarm, ok := strings.CutPrefix(line, "checks of "+CheckPlane+" "+scopeOf(upstream, "")); ok {
+				alarms = append(alarms, strings.Replace(alarm, ":", " checks:", 1))
+			}
+		}
+	}
+	return alarms
 }
 
 // checkInterval is the usual one between two BASIC checks.

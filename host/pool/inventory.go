@@ -147,7 +147,7 @@ func (v *inventory) apply(updates map[string]mirrored) {
 		if old := v.byID[id].state; old != nil {
 			removed[old.Upstream], affected[old.Upstream] = append(removed[old.Upstream], old), true
 			delete(v.byID, id)
-			if next.state != nil && next.state.State != old.State && v.stateChanged != nil {
+			if next.state != nil && v.stateChanged != nil {
 				v.stateChanged(old, next.state)
 			}
 		}

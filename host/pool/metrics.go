@@ -42,7 +42,7 @@ type metrics struct {
 	bytes       *prometheus.HistogramVec
 	counted     atomic.Pointer[counts]
 
-	workers, proxies, drains, age, entries *prometheus.Desc
+	workers, proxies, drains, age, entries, denied *prometheus.Desc
 }
 
 // counts are what the store held at one moment.
@@ -65,6 +65,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"form"}),
 		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state.", []string{"state"}, nil),
 		proxies: prometheus.NewDesc("dona_pool_proxies", "Proxies of the configured upstreams, by state.", []string{"upstream", "state"}, nil),
+		denied:  prometheus.NewDesc("dona_pool_excluded_proxies", "Available proxies that a routing does not use, because they have not passed its URL checks.", []string{"upstream", "routing"}, nil),
 		entries: prometheus.NewDesc("dona_pool_source_entries", "Entries in the last good list that this host read, by result.", []string{"upstream", "result"}, nil),
 		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress, by stage.", []string{"stage"}, nil),
 		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest current snapshot acknowledged by a live worker.", nil, nil),
@@ -121,7 +122,7 @@ func (m *metrics) sent(u *controlplanev1.SnapshotUpdate) {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age, m.entries} {
+	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age, m.entries, m.denied} {
 		to <- d
 	}
 }
@@ -144,6 +145,9 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 	for _, u := range c.proxies {
 		gauge(m.entries, float64(u.Source.GetAccepted()), u.Upstream, "accepted")
 		gauge(m.entries, float64(u.Source.GetRejected()), u.Upstream, "rejected")
+		for routing, n := range u.Excluded {
+			gauge(m.denied, float64(n), u.Upstream, routing)
+		}
 		for n := range controlplanev1.ProxyStatus_State_name {
 			if state := controlplanev1.ProxyStatus_State(n); state != controlplanev1.ProxyStatus_STATE_UNSPECIFIED {
 				name := strings.TrimPrefix(state.String(), "STATE_")

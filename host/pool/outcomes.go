@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,11 +39,11 @@ func (p *Pool) applyOutcomes(tx store.Tx, have *published, worker string, outcom
 	for _, proxy := range proxies {
 		u, ok := have.config.Upstream(proxy.Upstream)
 		// Without checks, nothing would restore a proxy that gets no traffic.
-		if !ok || !have.checks(u, basicScope) || !checked(proxy.State) || proxy.Owner != worker && !u.Shared {
+		if !ok || !have.checks(u, basicScope) && !have.checks(u, targetScope) && !have.checks(u, egressScope) || !checked(proxy.State) || proxy.Owner != worker && !u.Shared {
 			continue
 		}
 		recheck[u.Name] = append(recheck[u.Name], proxy.Id)
-		if err := p.applyEvidence(tx, have, proxy, worker, evidence[proxy.Id]); err != nil {
+		if err := p.applyEvidence(tx, have.admissionOf(u), proxy, worker, evidence[proxy.Id]); err != nil {
 			return err
 		}
 	}
@@ -54,7 +55,7 @@ func (p *Pool) applyOutcomes(tx store.Tx, have *published, worker string, outcom
 	return nil
 }
 
-func (p *Pool) applyEvidence(tx store.Tx, have *published, proxy *statev1.ProxyState, worker string, e health.Evidence) error {
+func (p *Pool) applyEvidence(tx store.Tx, a admission, proxy *statev1.ProxyState, worker string, e health.Evidence) error {
 	h := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
 	if err := loadSoft(tx, healthKey(proxy.Id), h.Health); err != nil {
 		return err
@@ -77,7 +78,7 @@ func (p *Pool) applyEvidence(tx store.Tx, have *published, proxy *statev1.ProxyS
 	if err := store.Save(tx, healthKey(proxy.Id), h.Health); err != nil {
 		return err
 	}
-	return p.found(tx, have, proxy, h, "", now)
+	return p.found(tx, a, proxy, h, "", now)
 }
 
 func ejectionReason(worker string, o *controlplanev1.Outcome) string {
@@ -90,13 +91,19 @@ func ejectionReason(worker string, o *controlplanev1.Outcome) string {
 
 // logStateChange is called with committed records, whichever host wrote them.
 func (p *Pool) logStateChange(old, next *statev1.ProxyState) {
+	if old.State == next.State {
+		if next.State == ownership.Available && old.LastError != next.LastError && len(old.DeniedRoutings)+len(next.DeniedRoutings) > 0 {
+			p.log.Info("proxy exclusions changed", "proxy", next.Id, "upstream", next.Upstream, "address", address(next), "reason", cmp.Or(next.LastError, "no longer excluded"))
+		}
+		return
+	}
 	log := p.log.Info
-	if old.State == ownership.New && next.State == ownership.Available || next.State == ownership.Extracted {
+	if old.State == ownership.New && next.State == ownership.Available && next.LastError == "" || next.State == ownership.Extracted {
 		log = p.log.Debug // routine, and thousands at a time
 	}
 	args := []any{"proxy", next.Id, "upstream", next.Upstream, "address", address(next),
 		"from", strings.TrimPrefix(old.State.String(), "STATE_"), "to", strings.TrimPrefix(next.State.String(), "STATE_")}
-	if next.LastError != "" && next.State != ownership.Available {
+	if next.LastError != "" && (next.State != ownership.Available || len(next.DeniedRoutings) > 0) {
 		args = append(args, "reason", next.LastError)
 	}
 	log("proxy state changed", args...)

@@ -68,6 +68,7 @@ type Options struct {
 	Probe           PluginCheck   // the same of probes
 	Checks          Checks        // nil = outcomes hurry no check
 	CheckInterval   time.Duration // between two BASIC checks of a proxy that is well; 0 = 30 s
+	CheckTimeout    time.Duration // of an endpoint's check; a proxy's gets a multiple. 0 = the broker's
 	RuntimeInterval time.Duration
 	MaxCounters     int // proxies that a worker owns, and counters of a report; 0 = limits.RuntimeCounters
 	Coalesce        time.Duration

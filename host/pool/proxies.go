@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -232,6 +233,9 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 	if s.State != ownership.Expired || s.LastError == "" { // otherwise, why it was removed
 		out.LastError = h.LastError
 	}
+	if s.State == ownership.Available && len(s.DeniedRoutings) > 0 {
+		out.LastError = cmp.Or(s.LastError, "excluded from routing "+strings.Join(s.DeniedRoutings, ", ")+" until its URL check passes")
+	}
 	if c != nil {
 		counter := c.counter(s.Id)
 		out.Active, out.Reserved = counter.Active, counter.Reserved
@@ -309,9 +313,15 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 		for i, name := range names {
 			out := &controlplanev1.UpstreamAvailability{Upstream: name, ByState: map[string]uint32{}, Brake: brakes[i], Source: sources[name]}
 			out.Shared = have != nil && have.shared[name]
+			out.Excluded, out.Alarms = map[string]uint32{}, p.checkAlarms(name)
 			byState := map[controlplanev1.ProxyStatus_State]uint32{}
 			for _, s := range proxies[name] {
 				byState[s.State]++
+				if s.State == ownership.Available {
+					for _, routing := range s.DeniedRoutings {
+						out.Excluded[routing]++
+					}
+				}
 				if ownership.Free(s) && now < s.UsableMs && !out.Shared {
 					out.UnownedAvailable++
 				}

@@ -311,6 +311,8 @@ func (p *parser) targetPolicy(v strict.Value) (t TargetPolicy) {
 	return t
 }
 
+const maxExpectBody = 1 << 10
+
 func targets(v strict.Value) (all []Target) {
 	seen := map[string]bool{}
 	v.Items(MaxTargets, func(_ int, v strict.Value) {
@@ -326,11 +328,19 @@ func targets(v strict.Value) (all []Target) {
 				})
 			},
 			"expectStatus": func(v strict.Value) { t.ExpectStatus = numbers(v, MaxStatuses, 100, 599) },
+			"expectBody":   func(v strict.Value) { v.String(&t.ExpectBody, bodyText) },
 			"interval":     func(v strict.Value) { v.Duration(&t.Interval, Least, Most) },
 		}, "url")
 		all = append(all, t)
 	})
 	return all
+}
+
+func bodyText(s string) error {
+	if len(s) == 0 || len(s) > maxExpectBody {
+		return fmt.Errorf("must be 1 to %d bytes, got %d", maxExpectBody, len(s))
+	}
+	return nil
 }
 
 func (p *parser) allocation(v strict.Value) {

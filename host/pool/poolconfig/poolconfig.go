@@ -198,6 +198,7 @@ type TargetPolicy struct {
 type Target struct {
 	URL          string
 	ExpectStatus []uint32 // empty = 200 to 399
+	ExpectBody   string   // text that the response must contain; empty = any
 	Interval     time.Duration
 }
 

@@ -156,6 +156,7 @@ type targetsDoc struct {
 type targetDoc struct {
 	URL          string   `yaml:"url"`
 	ExpectStatus []uint32 `yaml:"expectStatus,omitempty"`
+	ExpectBody   string   `yaml:"expectBody,omitempty"`
 	Interval     string   `yaml:"interval,omitempty"`
 }
 
@@ -241,7 +242,7 @@ func routingDocOf(r Routing) routingDoc {
 	if len(r.Targets) > 0 {
 		d.Check = &targetsDoc{}
 		for _, t := range r.Targets {
-			d.Check.Targets = append(d.Check.Targets, targetDoc{t.URL, t.ExpectStatus, unless(t.Interval, DefaultTargetEvery)})
+			d.Check.Targets = append(d.Check.Targets, targetDoc{t.URL, t.ExpectStatus, t.ExpectBody, unless(t.Interval, DefaultTargetEvery)})
 		}
 	}
 	return d

@@ -19,10 +19,14 @@ func (c *Config) Warnings() (warnings []string) {
 	if len(c.Upstreams) == 0 {
 		warn("upstreams", "is empty, so no routing has a proxy to use")
 	}
-	used := map[string]bool{}
+	used, targeted, matchesBody := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, r := range c.Routings {
 		for _, ref := range r.Upstreams {
 			used[ref.Name] = used[ref.Name] || r.Enabled
+			for _, t := range r.Targets {
+				targeted[ref.Name] = targeted[ref.Name] || r.Enabled
+				matchesBody[ref.Name] = matchesBody[ref.Name] || t.ExpectBody != ""
+			}
 		}
 	}
 	for i, u := range c.Upstreams {
@@ -30,8 +34,11 @@ func (c *Config) Warnings() (warnings []string) {
 		if !used[u.Name] && u.ExtractReserve == 0 {
 			warn(key, "no enabled routing uses %s, and none of its proxies is reserved for extraction", u.Name)
 		}
-		if !u.Check.Basic {
+		if !u.Check.Basic && u.Check.EgressURL == "" && !targeted[u.Name] {
 			warn(key+".check.basic", "is false, so no proxy of %s will be used: a proxy must pass a basic check first", u.Name)
+		}
+		if matchesBody[u.Name] && u.Check.Probe != DefaultProbe {
+			warn(key+".check.probe", "is not %s, so checks with expectBody cannot run and admit no proxy of %s", DefaultProbe, u.Name)
 		}
 		if strings.HasPrefix(u.Source.URL, "http://") {
 			warn(key+".source.url", "is not https: the list and its credentials can be intercepted")

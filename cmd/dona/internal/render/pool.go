@@ -2,8 +2,10 @@ package render
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -137,7 +139,13 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		if n := u.GetByState()["DISABLED"]; n > 0 {
 			state += fmt.Sprintf(", %d disabled", n)
 		}
+		for _, routing := range slices.Sorted(maps.Keys(u.GetExcluded())) {
+			state += fmt.Sprintf(", %d excluded from %s", u.Excluded[routing], Clean(routing))
+		}
 		sources = append(sources, Source(u)...)
+		for _, alarm := range u.GetAlarms() {
+			sources = append(sources, Clean(u.GetUpstream()+": "+alarm))
+		}
 		if u.GetBrake() {
 			state += ", mass-failure protection" // too many fail at once: nothing is demoted
 		}
