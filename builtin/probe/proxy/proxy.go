@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -38,6 +39,9 @@ type Config struct {
 	ProxyTLS    *reach.TLS `json:"proxy_tls,omitempty" jsonschema:"description=TLS settings for HTTPS proxies"`
 	TLS         *reach.TLS `json:"tls,omitempty" jsonschema:"description=TLS settings for https:// targets"`
 	Allow       []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default; applies to proxies and targets"`
+
+	ProxyTimeoutMs uint32 `json:"proxy_timeout_ms,omitempty" jsonschema:"maximum=60000,description=timeout for each of dial and handshake; defaults to a gateway's 5 s and 10 s"`
+	ExpectBody     string `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=text that the response to a TARGET check must contain in its first 64 KiB"`
 }
 
 // Check says what is wrong with a configuration that the schema cannot see.
@@ -86,6 +90,8 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	}
 	k := &check{Config: c, policy: reach.Allowing(c.Allow), via: via}
 	k.dialer = upstream.Dialer{TLS: c.ProxyTLS.Client(via.Address()), Allow: k.policy.Classes(), KeepAlive: -1, Resolver: p.Resolver}
+	k.dialer.DialTimeout = time.Duration(c.ProxyTimeoutMs) * time.Millisecond
+	k.dialer.HandshakeTimeout = k.dialer.DialTimeout
 	if req.GetProxy().GetProtocolHint() {
 		return k.detect(ctx, req)
 	}
@@ -131,6 +137,9 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 	switch {
 	case err == nil:
 		_ = conn.Close()
+		if _, early := conn.(*upstream.Early); early && k.BasicTarget == "" {
+			return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "it sent data for a host that does not exist, so it is a web server rather than a proxy")
+		}
 		return reach.Good(0, established)
 	case errors.As(err, &e) && e.Target:
 		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -48,6 +49,14 @@ func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 	answer, bad := k.get(ctx, req)
 	if bad != nil {
 		return bad
+	}
+	if !bytes.Contains(answer.body, []byte(k.ExpectBody)) {
+		if answer.cut != nil {
+			return failed(ctx, answer.cut)
+		}
+		r := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the response body lacks the expected text")
+		r.Status = uint32(answer.status)
+		return r
 	}
 	return reach.Good(answer.status, fmt.Sprintf("the target returned %d", answer.status))
 }
@@ -98,7 +107,7 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 		return a, bad
 	}
 	a.status = resp.StatusCode
-	if req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS {
+	if req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS || k.ExpectBody != "" {
 		a.body, a.cut = io.ReadAll(io.LimitReader(resp.Body, reach.MaxBytes))
 	}
 	return a, nil
