@@ -1,9 +1,13 @@
-// Command dona-kube syncs the pods of opted-in Kubernetes Services to Dodona hosts. It is
-// a separate module, so that neither the host nor the SDK depends on client-go.
+// Command dona-kube syncs the pods of opted-in Kubernetes Services to Dodona hosts, and can
+// run canaries of their Deployments. It is a separate module, so that neither the host nor
+// the SDK depends on client-go.
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -12,13 +16,16 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc/resolver/dns"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/klog/v2"
 
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/canary"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
@@ -47,6 +54,8 @@ func execute(stderr io.Writer) int {
 		fmt.Println("dona-kube " + buildinfo.Version())
 	case "purge":
 		err = purge(ctx, o, log)
+	case "ungate":
+		err = ungate(ctx, o)
 	default:
 		if err = run(ctx, o, log); ctx.Err() != nil {
 			return 0
@@ -59,33 +68,65 @@ func execute(stderr io.Writer) int {
 	return 0
 }
 
-func run(ctx context.Context, o *options, log *slog.Logger) error {
+func kubeConfig(o *options) (*rest.Config, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = o.kubeconfig
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, new(clientcmd.ConfigOverrides)).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
-		return errors.New("no Kubernetes cluster is configured; set --kubeconfig, or run in a pod with a service account token")
+		return nil, errors.New("no Kubernetes cluster is configured; set --kubeconfig, or run in a pod with a service account token")
 	} else if err != nil {
-		return fmt.Errorf("kubeconfig: %w", err)
+		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
 	config.UserAgent = "dona-kube/" + buildinfo.Version()
-	publisher := &publish.Publisher{Log: log}
-	if o.listen != "" { // before enrollment, which waits for a host
-		server, err := serveProbes(o.listen, publisher.Ready)
+	return config, nil
+}
+
+func run(ctx context.Context, o *options, log *slog.Logger) error {
+	config, err := kubeConfig(o)
+	if err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	publisher, index, mux := &publish.Publisher{Log: log}, discovery.NewIndex(o.bindings, o.variantLabel), http.NewServeMux()
+	if o.canary { // before enrollment, because stable pods must not wait for a host
+		controller, err := canary.New(config, o.bindings, o.variantLabel, index, log)
+		if err != nil {
+			return err
+		}
+		publisher.Replica = replicaName(config)
+		mux.HandleFunc("GET /metrics", controller.ServeMetrics)
+		go controller.Run(ctx, publisher.SyncVariants)
+	}
+	go func() { stop(index.Watch(ctx, config)) }()
+	if o.listen != "" { // also before enrollment
+		server, err := serveProbes(o.listen, mux, publisher.Ready)
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
 		defer func() { _ = server.Close() }()
 	}
 	if publisher.Name, publisher.Hosts, err = connect(ctx, o, log); err != nil {
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	log.Info("starting", "version", buildinfo.Version(), "name", publisher.Name, "api_server", config.Host, "bindings", len(o.bindings))
-	index := discovery.NewIndex(o.bindings, o.variantLabel)
-	ctx, stop := context.WithCancelCause(ctx)
-	go func() { stop(index.Watch(ctx, config)) }()
 	publisher.Run(ctx, index)
 	return context.Cause(ctx)
+}
+
+// replicaName identifies the cluster by its address and CA, so that the controller of another
+// cluster is never taken for a standby.
+func replicaName(config *rest.Config) string {
+	ca, _ := os.ReadFile(config.CAFile) // if it is set, the client has already read it
+	return fmt.Sprintf("%x/%s", sha256.Sum256(slices.Concat([]byte(config.Host), ca, config.CAData)), rand.Text())
+}
+
+func ungate(ctx context.Context, o *options) error {
+	config, err := kubeConfig(o)
+	if err != nil {
+		return err
+	}
+	return canary.Ungate(ctx, config, o.bindings.Namespaces(), os.Stdout)
 }
 
 func purge(ctx context.Context, o *options, log *slog.Logger) error {
@@ -100,12 +141,11 @@ func purge(ctx context.Context, o *options, log *slog.Logger) error {
 	return err
 }
 
-func serveProbes(address string, ready func() bool) (*http.Server, error) {
+func serveProbes(address string, mux *http.ServeMux, ready func() bool) (*http.Server, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !ready() {

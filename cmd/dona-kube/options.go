@@ -19,6 +19,7 @@ const usage = `Sync the pods of Kubernetes Services with the label dodona/servic
 Usage:
   dona-kube --bind NAMESPACE/SERVICE [flags]   run the controller
   dona-kube purge [flags]                      remove the endpoints of a stopped controller
+  dona-kube ungate --bind NAMESPACE/SERVICE    remove the canary gate from all Deployments
   dona-kube version
 
 Flags:
@@ -33,6 +34,7 @@ type options struct {
 
 	kubeconfig, variantLabel, listen string
 	bindings                         discovery.Bindings
+	canary                           bool
 }
 
 func parseOptions(args []string) (o *options, err error) {
@@ -47,7 +49,8 @@ func parseOptions(args []string) (o *options, err error) {
 	flags.StringVar(&o.name, "name", "", "owner of the endpoints (default: NAME of the identity controller/NAME, else kubernetes)")
 	flags.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, ~/.kube/config, then the pod's service account)")
 	flags.StringVar(&o.variantLabel, "variant-label", "dodona/variant", "pod label that contains the variant")
-	flags.StringVar(&o.listen, "listen", "", "address for /healthz and /readyz")
+	flags.BoolVar(&o.canary, "canary", false, "run a canary for each update of a Deployment with the readiness gate dodona/promoted")
+	flags.StringVar(&o.listen, "listen", "", "address for /healthz, /readyz and, with --canary, /metrics")
 	help := flags.BoolP("help", "h", false, "show this help")
 	version := flags.Bool("version", false, "show the version")
 	if err := flags.Parse(args); err != nil {
@@ -58,7 +61,7 @@ func parseOptions(args []string) (o *options, err error) {
 		return &options{command: "help", usage: usage + flags.FlagUsages()}, nil
 	case *version || o.command == "version":
 		return &options{command: "version"}, nil
-	case o.command != "" && o.command != "purge":
+	case o.command != "" && o.command != "purge" && o.command != "ungate":
 		return nil, fmt.Errorf("unknown command %s", limits.Quote(o.command))
 	}
 	for address := range strings.SplitSeq(*hosts, ",") {
@@ -89,6 +92,8 @@ func (o *options) check() error {
 		return errors.New("--token-file requires --ca-file, so that the token is sent only to a verified host")
 	case o.command == "purge" && len(o.bindings) > 0:
 		return errors.New("purge removes the endpoints of all services and does not accept --bind")
+	case o.command == "ungate" && len(o.bindings) == 0:
+		return errors.New("ungate requires --bind")
 	// Otherwise a bare dona-kube in an admin's shell would empty the real controller's services.
 	case o.command == "" && len(o.bindings) == 0 && o.tokenFile == "":
 		return errors.New("--bind is required")

@@ -258,6 +258,10 @@ func TestOtherObjects(t *testing.T) {
 			_, err := donav1.NewEndpointSyncClient(conn).SyncEndpoints(ctx(t), &donav1.SyncEndpointsRequest{Source: name})
 			return err
 		}, codes.OK},
+		donav1.EndpointSync_SyncVariants_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewEndpointSyncClient(conn).SyncVariants(ctx(t), &donav1.SyncVariantsRequest{Source: name, Service: "synced", Stable: &donav1.SyncedVariant{Name: "v1"}})
+			return err
+		}, codes.OK},
 		donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := donav1.NewEndpointSyncClient(conn).ListSyncedEndpoints(ctx(t), &donav1.ListSyncedEndpointsRequest{Source: name})
 			return err

@@ -159,6 +159,7 @@ var Policy = map[string]Rule{
 	donav1.Variants_WatchVariant_FullMethodName: {Roles: []Role{Workload, Admin, Viewer, Deployer}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 
 	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
+	donav1.EndpointSync_SyncVariants_FullMethodName:        {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
 	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
 
 	admission.ADSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},

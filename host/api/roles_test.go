@@ -71,7 +71,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
 		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
-		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints",
+		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants",
 		extractionToken:  nobody, "": nobody,
 	} {
 		for transport, call := range s.login(credential).transports() {

@@ -21,7 +21,7 @@ type syncServer struct {
 }
 
 func (s *syncServer) SyncEndpoints(ctx context.Context, req *donav1.SyncEndpointsRequest) (*donav1.SyncEndpointsReply, error) {
-	if err := cmp.Or(checkChanges(req), checkProblems(req.Problems), checkSource(ctx, req.Source, req.Service)); err != nil {
+	if err := cmp.Or(checkChanges(req), checkProblems(req.Problems), refusal.Check("replica", limits.Text(req.Replica, limits.SyncTextBytes)), checkSource(ctx, req.Source, req.Service)); err != nil {
 		return nil, err
 	}
 	return s.c.Plane.Sync(ctx, req)
@@ -40,6 +40,25 @@ func (s *syncServer) ListSyncedEndpoints(ctx context.Context, req *donav1.ListSy
 		}
 		return err
 	})
+}
+
+func (s *syncServer) SyncVariants(ctx context.Context, req *donav1.SyncVariantsRequest) (*donav1.VariantStatus, error) {
+	if err := cmp.Or(
+		refusal.Check("service", limits.Service(req.Service)),
+		refusal.Check("revision", limits.Text(req.Revision, limits.SyncTextBytes)),
+		checkVariant("stable", req.Stable), checkVariant("canary", cmp.Or(req.Canary, req.Stable)),
+		checkSource(ctx, req.Source, req.Service),
+	); err != nil {
+		return nil, err
+	}
+	if req.Canary.GetName() == req.Stable.Name {
+		return nil, refusal.Field("canary.name", "must differ from stable.name")
+	}
+	return s.c.Rollouts.SyncVariants(ctx, actor(ctx), req, func(tx store.Tx) error { return s.c.Plane.DefaultToAutomatic(tx, req.Service, actor(ctx)) })
+}
+
+func checkVariant(field string, v *donav1.SyncedVariant) error {
+	return cmp.Or(refusal.Check(field+".name", limits.Name(v.GetName())), refusal.Check(field+".image", limits.Text(v.GetImage(), limits.SyncTextBytes)))
 }
 
 // checkSource validates and authorizes a source and an optional service.

@@ -37,6 +37,7 @@ var kinds = func() map[string][]string {
 		"rollout.abort":      rolloutKeys,
 		"rollout.supersede":  rolloutKeys,
 		"variant.retire":     "variant reason",
+		"variant.sync":       "stable canary image",
 		"quarantine.lift":    "variant reason",
 		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters",
 		"endpoint.register":  endpointKeys,

@@ -6,3 +6,6 @@ const (
 	SyncProblems     = 20
 	SyncProblemBytes = 512
 )
+
+// SyncTextBytes limits the image, revision and replica that a controller reports.
+const SyncTextBytes = 512

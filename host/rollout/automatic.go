@@ -65,15 +65,15 @@ func (c *Controller) reconcile(tx store.Tx, service string, durability store.Dur
 	return next, seenMS, c.variants.PutVariantHistory(tx, service, l.VariantHistory)
 }
 
-// newestWaiting skips variants whose endpoints have all shut down normally. It returns nil
-// if none is left.
+// newestWaiting skips variants whose endpoints have all shut down normally, unless a controller
+// still expects them. It returns nil if none is left.
 func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
 	for _, v := range slices.Backward(l.Variants) {
 		if v.Stage != waiting {
 			continue
 		}
 		switch starting, crash := l.failure(v); {
-		case starting == nil && crash == nil && !slices.Contains(l.present, v.Variant):
+		case starting == nil && crash == nil && !v.Rolling && !slices.Contains(l.present, v.Variant):
 			v.Blocker = ""
 		case newest != nil:
 			v.Blocker = newest.Variant + " is newer"
@@ -99,6 +99,9 @@ func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.Varian
 	}
 	req := proto.CloneOf(l.template)
 	req.Service, req.CanaryVariant, req.Supersede = l.service, v.Variant, l.rollingOut()
+	if v.Rolling { // it cannot grow, so snapshots limit its weight instead
+		req.MinCapacityPercent = new(uint32(0))
+	}
 	r := l.rollout
 	canary, stable, deferred := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant(), r.GetDeferred() != 0
 	switch {

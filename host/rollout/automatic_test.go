@@ -109,6 +109,27 @@ func (r *releases) run(command string) {
 	case "sync":
 		_, err := r.plane.Sync(r.ctx, &donav1.SyncEndpointsRequest{Source: "kube", Service: svc, Put: []*donav1.SyncedEndpoint{{Id: arg, Address: arg + ":80", Variant: arg}}})
 		r.must(err)
+	case "update": // STABLE [CANARY]
+		stable, canary, _ := strings.Cut(arg, " ")
+		req := &donav1.SyncVariantsRequest{Source: "kube", Service: svc, Stable: &donav1.SyncedVariant{Name: stable}}
+		if canary != "" {
+			req.Canary = &donav1.SyncedVariant{Name: canary}
+		}
+		_, err := r.c.SyncVariants(r.ctx, "kube", req, func(tx store.Tx) error { return r.plane.DefaultToAutomatic(tx, svc, "kube") })
+		r.must(err)
+	case "split": // of the snapshot, in basis points
+		var split []string
+		r.view(func(tx store.ReadTx) error {
+			s, err := r.plane.Build(tx, svc, nil)
+			r.must(err)
+			for _, w := range s.Config.Weights {
+				split = append(split, fmt.Sprint(w.Variant, "=", cmp.Or(w.BasisPoints, 100*w.Weight)))
+			}
+			return nil
+		})
+		if strings.Join(split, " ") != arg {
+			r.t.Fatalf("%s: got %v", command, split)
+		}
 	case "starting":
 		r.register(arg, &donav1.EndpointHeartbeat{Draining: true, Failure: "status 404"})
 	case "crash":
@@ -193,7 +214,7 @@ func (r *releases) run(command string) {
 
 func TestVariantLifecycle(t *testing.T) {
 	const first, second = "auto on; up v1; ", "auto on; up v1; release v2; "
-	for name, script := range map[string]string{
+	runScripts(t, map[string]string{
 		"the first variant serves": "v1 is UNKNOWN; " + first + "v1 is SERVING PROMOTED; wait 5; audited rollout.start 0",
 		"promotion, standby and retirement": second + `v2 is SERVING PROMOTED; wait 55; v1 is STANDBY PROMOTED; spare v1; wait 10;
 			v1 is RETIRED PROMOTED stop: replaced by v2; spare none; audited rollout.start 1; audited variant.retire 1;
@@ -232,7 +253,38 @@ func TestVariantLifecycle(t *testing.T) {
 		"a switch":              "up v1 v2; switch v2 v1; v1 is STANDBY PROMOTED; audited rollout.promote 1; switch v1 v2; wait 65; v1 is SERVING PROMOTED; v2 is RETIRED PROMOTED stop",
 		"a switch is undone":    "up v1 v2; switch v2 v1; ROLLBACK; wait 310; v1 is SERVING PROMOTED; v2 is QUARANTINED ROLLED_BACK stop",
 		"no standby setting":    "up v1; start v2 v1; release v2; wait 700; v1 is STANDBY PROMOTED; start v3 v2; up v3; ABORT; wait 700; v3 is HELD ABORTED; audited variant.retire 0",
-	} {
+	})
+}
+
+func TestRollingUpdates(t *testing.T) {
+	const (
+		first    = "auto on; update v1; up v1 v1 v1 v1; "
+		canary   = first + "update v1 v2; up v2; wait 3; "
+		promoted = canary + "PROMOTE_ALL; update v2; "
+	)
+	runScripts(t, map[string]string{
+		"a new service":       "update v1; up v1; update v1 v2; wait 3; v2 is ROLLING_OUT; audited service.apply 1",
+		"only endpoints":      "up v1; update v2; split v2=0 v1=10000; up v2; split v2=5000 v1=5000",
+		"not automatic":       "auto off; up v1; update v1 v2; up v2; wait 3; v2 is HELD; update v2; split v2=5000 v1=5000; audited service.apply 0",
+		"the weight's limit":  canary + "PROMOTE_STEP; PROMOTE_STEP; v2 is ROLLING_OUT; split v2=2000 v1=8000; up v1; split v2=1666 v1=8334",
+		"a promotion":         promoted + "split v2=2000 v1=8000; up v2 v2 v2; wait 90; v1 is STANDBY PROMOTED: rolling update; split v2=5000 v1=5000; down v1; split v2=10000 v1=0; wait 3; v1 is RETIRED PROMOTED stop",
+		"it never starts":     first + "update v1 v2; wait 590; v2 is ROLLING_OUT; wait 20; v2 is QUARANTINED ROLLED_BACK stop",
+		"a revert":            canary + "update v1; split v2=0 v1=10000; audited rollout.abort 1; update v1 v2; wait 3; v2 is ROLLING_OUT",
+		"an immediate revert": first + "update v1 v2; update v1; up v2; wait 5; audited rollout.start 0",
+		"a third version":     canary + "update v1 v3; split v2=0 v1=10000; wait 3; v3 is ROLLING_OUT; audited rollout.supersede 1",
+		"an unseen promotion": canary + "PROMOTE_ALL; update v1 v3; up v3; wait 3; v1 is SERVING PROMOTED; v3 is ROLLING_OUT",
+		"a missed restart":    first + "up v2; down v1; update v2 v3; wait 3; v2 is SERVING PROMOTED; v3 is ROLLING_OUT",
+		"an undo":             promoted + "down v1; wait 90; update v1; split v1=0 v2=10000; up v1; split v1=5000 v2=5000",
+		"an undone rollback":  promoted + "down v1; ROLLBACK; update v2; v2 is ROLLING_OUT; update v1; up v1; split v1=5000 v2=5000",
+		"polling":             canary + "ABORT; update v1 v2; wait 3; v2 is HELD ABORTED; audited variant.sync 2",
+		"a quarantine stays":  canary + "ROLLBACK; update v1; update v1 v2; wait 310; v2 is QUARANTINED ROLLED_BACK stop; LIFT_QUARANTINE v2; wait 3; v2 is ROLLING_OUT",
+		"a forced release":    canary + "ROLLBACK; update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
+		"released mid-canary": canary + "update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
+	})
+}
+
+func runScripts(t *testing.T, scripts map[string]string) {
+	for name, script := range scripts {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}

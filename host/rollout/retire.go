@@ -66,6 +66,9 @@ func (c *Controller) stillRequired(tx store.ReadTx, l *lineup, v *statev1.Varian
 	if len(l.serving) == 0 {
 		return "no variant has weight", nil
 	}
+	if due && l.weights.Proportional && l.onStandby(v.Variant) && l.eligible[v.Variant] > 0 {
+		return "the rolling update has not replaced all of its endpoints", nil
+	}
 	uncovered, err := c.variants.EligibleRegions(tx, l.service, v.Variant)
 	have := 0
 	for _, variant := range l.serving {

@@ -64,7 +64,8 @@ func (h history) keep(variant string) *statev1.VariantRecord {
 	if i < 0 {
 		i, h.Variants = len(h.Variants), append(h.Variants, nil)
 	}
-	h.Variants[i] = &statev1.VariantRecord{Variant: variant, Outcome: h.Variants[i].GetOutcome(), RolloutId: h.Variants[i].GetRolloutId()}
+	old := h.Variants[i]
+	h.Variants[i] = &statev1.VariantRecord{Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage()}
 	return h.Variants[i]
 }
 

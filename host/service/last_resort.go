@@ -48,13 +48,17 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if err := p.omitOldQuarantines(tx, s, state.Silent); err != nil {
 		return err
 	}
-	if policy.LastResortDisabled {
-		failOver(c)
-		return nil
-	}
 	configured, _, err := p.Weights(tx, c.Service) // a copy, which failOver does not change
 	if err != nil {
 		return err
+	}
+	if configured.Proportional && len(c.Weights) > 1 {
+		limitToEndpoints(configured.Weights, c)
+		limitToEndpoints(c.Weights, c)
+	}
+	if policy.LastResortDisabled {
+		failOver(c)
+		return nil
 	}
 	r := &donav1.LastResort{Endpoints: s.lastResortEndpoints(state.Silent)}
 	r.Variants = otherVariants(c, r.Endpoints)

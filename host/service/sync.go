@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -18,6 +19,8 @@ import (
 const (
 	sourcesIndex  = "sync"
 	sourceSilence = time.Minute // before an alarm
+	// replicaSilence is how long a source's active replica can be silent before another takes over.
+	replicaSilence = 15 * time.Second
 )
 
 func sourceKey(source string) string                     { return "sync/" + source }
@@ -31,6 +34,10 @@ func (p *Plane) Sync(ctx context.Context, req *donav1.SyncEndpointsRequest) (rep
 		if _, err := loadDerived(tx, sourceKey(req.Source), &previous); err != nil {
 			return err
 		}
+		if previous.Replica != req.Replica && sameGroup(previous.Replica, req.Replica) && tx.Now().Sub(time.UnixMilli(previous.SeenMs)) < replicaSilence {
+			reply = &donav1.SyncEndpointsReply{Standby: true}
+			return nil
+		}
 		conflicts, err := p.syncService(tx, req)
 		if err != nil {
 			return err
@@ -41,9 +48,20 @@ func (p *Plane) Sync(ctx context.Context, req *donav1.SyncEndpointsRequest) (rep
 				return err
 			}
 		}
-		return store.Save(tx, sourceKey(req.Source), &statev1.SyncSource{SyncId: req.SyncId, SeenMs: tx.Now().UnixMilli(), Problems: req.Problems})
+		next := &statev1.SyncSource{SyncId: req.SyncId, SeenMs: tx.Now().UnixMilli(), Problems: req.Problems}
+		if !req.Resign {
+			next.Replica = req.Replica
+		}
+		return store.Save(tx, sourceKey(req.Source), next)
 	})
 	return reply, err
+}
+
+// sameGroup reports whether two replicas mirror the same registry. Otherwise neither is a
+// standby, and both report the conflict.
+func sameGroup(a, b string) bool {
+	group, _, ok := strings.Cut(a, "/")
+	return ok && strings.HasPrefix(b, group+"/")
 }
 
 func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conflicts []string, err error) {

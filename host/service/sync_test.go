@@ -109,3 +109,34 @@ func TestSilentSourceRaisesAnAlarmWhileItHasEndpoints(t *testing.T) {
 		expectAfter(2*time.Minute, 0)
 	})
 }
+
+func TestOneReplicaIsActive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		for i, c := range []struct {
+			after           time.Duration
+			replica         string
+			resign, standby bool
+		}{
+			{0, "east/a", false, false},
+			{14 * time.Second, "east/b", false, true},
+			{0, "east/b", true, true},
+			{2 * time.Second, "east/b", false, false},
+			{0, "east/a", false, true},
+			{0, "east/b", true, false},
+			{0, "east/a", false, false},
+			{0, "west/a", false, false},
+			{0, "", false, false},
+		} {
+			time.Sleep(c.after)
+			id := fmt.Sprint("pod", i)
+			reply, err := w.plane.Sync(t.Context(), &donav1.SyncEndpointsRequest{
+				Source: "k", Service: "web", Put: []*donav1.SyncedEndpoint{pod(id)}, Replica: c.replica, Resign: c.resign,
+			})
+			if err != nil || reply.Standby != c.standby {
+				t.Fatalf("call %d: %v, %v; want standby %t", i, reply, err, c.standby)
+			}
+		}
+		w.expectSynced("pod0=100 pod3=100 pod5=100 pod6=100 pod7=100 pod8=100")
+	})
+}

@@ -56,13 +56,25 @@ func automatic(tx store.ReadTx, service string) (bool, error) {
 // createAutomatic creates a lease's service as dona apply would for rollout: {auto: true}.
 // It leaves an existing service unchanged.
 func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
-	service := lease.Scope
-	if exists, err := p.Exists(tx, service); err != nil || exists {
+	if exists, err := p.Exists(tx, lease.Scope); err != nil || exists {
 		return err
 	}
+	return p.makeAutomatic(tx, lease.Scope, cmp.Or(lease.Identity, p.host), "endpoint "+lease.Id+" created the service with automatic rollouts")
+}
+
+// DefaultToAutomatic turns on automatic rollouts for a service that has nothing but endpoints.
+func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
+	var head statev1.ServiceHead
+	if _, err := store.Load(tx, headKey(service), &head); err != nil || head.Configured {
+		return err
+	}
+	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts")
+}
+
+func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string) error {
 	template := limits.AutomaticTemplate()
 	template.Service = service
-	if err := store.Save(tx, templateKey(service), template); err != nil {
+	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
 		return err
 	}
 	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: &donav1.ServicePolicy{HoldNewVariants: true}}); err != nil {
@@ -71,7 +83,7 @@ func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
 	if err := p.touch(tx, service, change{configured: true}); err != nil {
 		return err
 	}
-	return p.audit.Append(tx, service, audit.Entry{Kind: "service.apply", Actor: cmp.Or(lease.Identity, p.host), Detail: map[string]string{
-		"changed": audit.Value([]string{"policy", "rollout", "service"}), "reason": "endpoint " + lease.Id + " created the service with automatic rollouts",
+	return p.audit.Append(tx, service, audit.Entry{Kind: "service.apply", Actor: actor, Detail: map[string]string{
+		"changed": audit.Value([]string{"policy", "rollout", "service"}), "reason": reason,
 	}})
 }

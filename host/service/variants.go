@@ -132,11 +132,15 @@ func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointStat
 	return p.PutVariantHistory(tx, service, history)
 }
 
-// AddVariantStatus adds the dormant variants to a status, and warns about variants whose
-// rollout or retirement is blocked.
+// AddVariantStatus adds the dormant variants and the images to a status, and warns about
+// variants whose rollout or retirement is blocked.
 func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.StatusReply) error {
 	history, historyErr := p.VariantHistory(tx, s.Config.Service)
+	reply.VariantImages = map[string]string{}
 	for _, v := range history.Variants {
+		if v.Image != "" && slices.ContainsFunc(s.Config.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == v.Variant }) {
+			reply.VariantImages[v.Variant] = v.Image
+		}
 		if v.Blocker == "" {
 			continue
 		}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -29,6 +30,13 @@ func (p *Plane) PutWeights(tx store.Tx, service string, weights []*donav1.Varian
 		return err
 	}
 	next := &statev1.Weights{Weights: weights, RolloutId: rolloutID}
+	if rolloutID != "" && len(weights) > 1 {
+		history, err := p.VariantHistory(tx, service)
+		if err != nil {
+			return err
+		}
+		next.Proportional = slices.ContainsFunc(history.Variants, func(v *statev1.VariantRecord) bool { return v.Rolling && v.Variant == weights[0].Variant })
+	}
 	if version != 0 && proto.Equal(old, next) {
 		return nil
 	}
@@ -39,6 +47,31 @@ func (p *Plane) PutWeights(tx store.Tx, service string, weights []*donav1.Varian
 		urgent: true, configured: true, must: version != 0 && old.RolloutId == rolloutID,
 		bytes: weightBytes(weights) - weightBytes(old.Weights),
 	})
+}
+
+// limitToEndpoints lowers the canary's weight to its share of a snapshot's eligible endpoints.
+// A rolling update cannot add canary endpoints on demand, and an autoscaler would remove the
+// stable ones if they were idle. After the promotion, the standby serves until it has none.
+func limitToEndpoints(weights []*donav1.VariantWeight, c *donav1.ConfigSnapshot) {
+	canary, stable := weights[0], weights[1]
+	count := map[string]uint32{}
+	for _, e := range c.Endpoints {
+		if e.LbWeight > 0 && permitted(c, e) {
+			count[e.Variant]++
+		}
+	}
+	if count[canary.Variant] == 0 || count[stable.Variant] == 0 {
+		return
+	}
+	limit := max(1, 10_000*count[canary.Variant]/(count[canary.Variant]+count[stable.Variant]))
+	if limit >= cmp.Or(canary.BasisPoints, canary.Weight*100) {
+		return
+	}
+	canary.Weight, stable.Weight, stable.Standby = limit/100, 100-limit/100, false
+	canary.BasisPoints, stable.BasisPoints = 0, 0
+	if limit%100 != 0 {
+		canary.BasisPoints, stable.BasisPoints = limit, 10_000-limit
+	}
 }
 
 func weightBytes(weights []*donav1.VariantWeight) (n int) {

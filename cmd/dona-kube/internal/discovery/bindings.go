@@ -2,6 +2,7 @@ package discovery
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -26,4 +27,16 @@ func ParseBindings(pairs []string) (Bindings, error) {
 		all[binding{namespace, service}] = true
 	}
 	return all, nil
+}
+
+// Has reports whether a namespace may add endpoints to a service.
+func (b Bindings) Has(namespace, service string) bool { return b[binding{namespace, service}] }
+
+// Namespaces lists the bound namespaces in order.
+func (b Bindings) Namespaces() (names []string) {
+	for bound := range b {
+		names = append(names, bound.namespace)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -40,6 +40,9 @@ type Index struct {
 	skipped  map[publish.Key]skippedPod
 	synced   bool
 	apiError error
+
+	gated         map[string]map[string]GatedPod // by namespace and UID; a nil entry is not known yet
+	gatedProblems []string
 }
 
 type pod struct {
@@ -57,7 +60,7 @@ func NewIndex(bindings Bindings, variantLabel string) *Index {
 	return &Index{
 		bindings: bindings, variantLabel: variantLabel, changed: make(chan struct{}, 1),
 		slices: map[string]slice{}, slicesOf: map[string][]string{}, pods: map[string]pod{}, regions: map[string]string{},
-		dirty: map[publish.Key]bool{}, skipped: map[publish.Key]skippedPod{},
+		dirty: map[publish.Key]bool{}, skipped: map[publish.Key]skippedPod{}, gated: map[string]map[string]GatedPod{},
 	}
 }
 
@@ -202,8 +205,15 @@ func (x *Index) join(uid string, members []member, published *donav1.SyncedEndpo
 	if previous, err := netip.ParseAddrPort(published.GetAddress()); err == nil && m.port == 0 {
 		m.port = previous.Port()
 	}
+	all, expected := x.gated[m.namespace]
+	gated, ok := all[uid]
+	if ok {
+		p.namespace, p.variant, m.state = m.namespace, gated.Variant, gated.adjust(m.state)
+	}
 	switch {
-	case m.port == 0, m.state != ready && published == nil: // a pod that is still starting has not crashed
+	case expected && all == nil && p.variant == "":
+		return published, problem
+	case m.port == 0, published == nil && (gated.Hidden || m.state != ready && !gated.CrashLoop): // a pod that is still starting has not crashed
 		return nil, problem
 	case p.variant == "" || p.namespace != m.namespace:
 		return nil, errors.New("skipped, because it lacks the label " + x.variantLabel)
@@ -234,5 +244,5 @@ func (x *Index) Problems() (problems []string) {
 			pods[p.problem] = true
 		}
 	}
-	return slices.Concat(problems, slices.Sorted(maps.Keys(services)), slices.Sorted(maps.Keys(pods)))
+	return slices.Concat(problems, x.gatedProblems, slices.Sorted(maps.Keys(services)), slices.Sorted(maps.Keys(pods)))
 }

@@ -14,7 +14,7 @@ import (
 
 // Labels of a Service, which Kubernetes copies to its EndpointSlices.
 const (
-	serviceLabel = "dodona/service"
+	ServiceLabel = "dodona/service"
 	portLabel    = "dodona/port"
 )
 
@@ -45,11 +45,11 @@ const (
 )
 
 func readSlice(s *discoveryv1.EndpointSlice, bindings Bindings) slice {
-	out := slice{service: s.Labels[serviceLabel], members: make(map[string]member, len(s.Endpoints))}
+	out := slice{service: s.Labels[ServiceLabel], members: make(map[string]member, len(s.Endpoints))}
 	report := func(problem string) {
 		out.problem = fmt.Sprintf("Service %s/%s: %s", s.Namespace, cmp.Or(s.Labels[discoveryv1.LabelServiceName], s.Name), problem)
 	}
-	if !bindings[binding{s.Namespace, out.service}] {
+	if !bindings.Has(s.Namespace, out.service) {
 		report(fmt.Sprintf("skipped, because service %q is not bound to this namespace; add it to the chart's services or to --bind", out.service))
 		return out
 	}

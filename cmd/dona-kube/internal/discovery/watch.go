@@ -9,6 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/metadata"
@@ -29,17 +30,16 @@ func (x *Index) Watch(ctx context.Context, config *rest.Config) error {
 	if err != nil {
 		return err
 	}
-	config = rest.CopyConfig(config)
-	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{x, next} })
+	config = x.WaitForAPI(config)
 	meta, err := metadata.NewForConfig(config)
 	if err != nil {
 		return err
 	}
-	discovery, err := discoveryClient(config)
+	discovery, err := NewClient(config, discoveryv1.SchemeGroupVersion, discoveryv1.AddToScheme)
 	if err != nil {
 		return err
 	}
-	optedIn := cache.NewFilteredListWatchFromClient(discovery, sliceResource.Resource, metav1.NamespaceAll, func(o *metav1.ListOptions) { *o = withLabel(*o, serviceLabel) })
+	optedIn := cache.NewFilteredListWatchFromClient(discovery, sliceResource.Resource, metav1.NamespaceAll, func(o *metav1.ListOptions) { *o = withLabel(*o, ServiceLabel) })
 	var running sync.WaitGroup
 	var synced []cache.InformerSynced
 	for _, options := range []cache.InformerOptions{
@@ -59,15 +59,25 @@ func (x *Index) Watch(ctx context.Context, config *rest.Config) error {
 	return nil
 }
 
-// discoveryClient avoids the generated clientset, which links every API group.
-func discoveryClient(config *rest.Config) (*rest.RESTClient, error) {
+// WaitForAPI returns a copy of config whose requests wait while Watch cannot reach the API server.
+func (x *Index) WaitForAPI(config *rest.Config) *rest.Config {
+	config = rest.CopyConfig(config)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{x, next} })
+	return config
+}
+
+// NewClient returns a client for one API group. The generated clientset would link all of them.
+func NewClient(config *rest.Config, group schema.GroupVersion, register func(*runtime.Scheme) error) (*rest.RESTClient, error) {
 	scheme := runtime.NewScheme()
-	if err := discoveryv1.AddToScheme(scheme); err != nil {
+	if err := register(scheme); err != nil {
 		return nil, err
 	}
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion) // for errors
 	config = rest.CopyConfig(config)
-	config.APIPath, config.GroupVersion, config.ContentType = "/apis", &discoveryv1.SchemeGroupVersion, runtime.ContentTypeProtobuf
+	config.APIPath, config.GroupVersion, config.ContentType = "/apis", &group, runtime.ContentTypeProtobuf
+	if group.Group == corev1.GroupName {
+		config.APIPath = "/api"
+	}
 	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	return rest.RESTClientFor(config)
 }

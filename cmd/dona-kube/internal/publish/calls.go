@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -16,6 +17,8 @@ import (
 )
 
 const callTimeout = 10 * time.Second
+
+var errStandby = errors.New("another replica is active")
 
 // change replaces an endpoint, or removes it if next is nil.
 type change struct {
@@ -88,12 +91,30 @@ func (p *Publisher) call(ctx context.Context, req *donav1.SyncEndpointsRequest) 
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	req.Source, req.Problems, req.SyncId = p.Name, p.problems, rand.Uint64()|1
+	req.Replica, req.Resign = p.Replica, p.resign
 	reply, err := p.Hosts[p.host].SyncEndpoints(ctx, req)
+	if reply.GetStandby() {
+		return nil, errStandby
+	}
 	if err == nil {
 		p.diverged = p.diverged || p.syncID != 0 && reply.PreviousSyncId != p.syncID
 		p.syncID = req.SyncId
 	}
 	return reply, err
+}
+
+// SyncVariants calls the host in use. It returns nil without an error if this replica is
+// not syncing, because it is a standby or has no host.
+func (p *Publisher) SyncVariants(ctx context.Context, req *donav1.SyncVariantsRequest) (*donav1.VariantStatus, error) {
+	host := p.active.Load()
+	if host == nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	req = proto.CloneOf(req)
+	req.Source = p.Name
+	return (*host).SyncVariants(ctx, req)
 }
 
 // list reads the hosts' copy into published.

@@ -4,6 +4,7 @@ package publish
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -44,11 +45,14 @@ type Source interface {
 	Problems() []string
 }
 
-// A Publisher syncs the endpoints of one source. Only Ready may be called concurrently.
+// A Publisher syncs the endpoints of one source. Only Ready and SyncVariants may be called
+// concurrently.
 type Publisher struct {
 	Name  string
 	Hosts []donav1.EndpointSyncClient
 	Log   *slog.Logger
+	// Replica, as GROUP/ID, lets the hosts elect one of several publishers. Optional.
+	Replica string
 
 	host      int                            // index of the one in use
 	published map[Key]*donav1.SyncedEndpoint // nil if unknown
@@ -58,10 +62,13 @@ type Publisher struct {
 	diverged  bool                           // the store's last call was not ours
 	conflicts int                            // consecutive heartbeats that found it diverged
 	problems  []string
+	resign    bool // the source is not current, so another replica should take over
 	ready     atomic.Bool
+	active    atomic.Pointer[donav1.EndpointSyncClient] // nil unless this replica is syncing
 }
 
-// Ready reports whether the source is current and the last sync succeeded.
+// Ready reports whether the source is current and the last sync succeeded or was left
+// to another replica.
 func (p *Publisher) Ready() bool { return p.ready.Load() }
 
 // Run syncs until ctx ends. Stopping removes nothing.
@@ -70,7 +77,19 @@ func (p *Publisher) Run(ctx context.Context, source Source) {
 	defer tick.Stop()
 	for beat := true; ctx.Err() == nil; {
 		err := p.step(ctx, source, beat)
-		p.ready.Store(err == nil && p.published != nil && source.Current())
+		syncing := err == nil && p.published != nil && source.Current()
+		p.ready.Store(syncing || errors.Is(err, errStandby) && source.Current())
+		if syncing {
+			p.active.Store(&p.Hosts[p.host])
+		} else {
+			p.active.Store(nil)
+		}
+		if errors.Is(err, errStandby) {
+			p.published, p.syncID, p.conflicts, beat = nil, 0, 0, true
+			source.TakeChanges(false) // a takeover compares all endpoints
+			sleep(ctx, retryDelay)
+			continue
+		}
 		if err != nil && ctx.Err() == nil {
 			p.Log.Warn("cannot sync endpoints; retrying", "error", err)
 			p.host = (p.host + 1) % len(p.Hosts)
@@ -87,10 +106,16 @@ func (p *Publisher) Run(ctx context.Context, source Source) {
 			sleep(ctx, settle)
 		}
 	}
+	if p.resign = p.Replica != ""; p.resign {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retryDelay)
+		defer cancel()
+		_, _ = p.call(ctx, new(donav1.SyncEndpointsRequest)) // otherwise the takeover is only later
+	}
 }
 
 func (p *Publisher) step(ctx context.Context, source Source, beat bool) error {
 	var recheck []Key
+	p.resign = p.Replica != "" && !source.Current()
 	if beat {
 		if err := p.heartbeat(ctx, source); err != nil {
 			return err
@@ -124,7 +149,7 @@ func (p *Publisher) heartbeat(ctx context.Context, source Source) error {
 	if p.diverged || time.Since(p.listed) > resyncInterval && source.Current() {
 		p.published = nil
 	}
-	if p.conflicts++; !p.diverged {
+	if p.conflicts++; !p.diverged || p.resign {
 		p.conflicts = 0
 	}
 	p.diverged = false

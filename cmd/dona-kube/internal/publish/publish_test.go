@@ -53,6 +53,7 @@ func (s fixedSource) TakeChanges(all bool) (keys []Key) {
 
 // fakeHost has one service with a limit of three endpoints.
 type fakeHost struct {
+	donav1.EndpointSyncClient
 	endpoints
 	last   *donav1.SyncEndpointsRequest
 	writes string

@@ -17,9 +17,10 @@ const barWidth = 40
 type Rollout struct {
 	Status      *donav1.RolloutStatus
 	Weights     []*donav1.VariantWeight
-	Quarantined []string      // without the dormant ones
-	Dormant     int           // quarantined variants that have long had no endpoint
-	StepDwell   time.Duration // how long a step lasts, when the caller knows it
+	Images      map[string]string // by variant
+	Quarantined []string          // without the dormant ones
+	Dormant     int               // quarantined variants that have long had no endpoint
+	StepDwell   time.Duration     // how long a step lasts, when the caller knows it
 }
 
 // RolloutOf takes a rollout out of a service's status; nil Status = it has none.
@@ -28,6 +29,7 @@ func RolloutOf(reply *donav1.StatusReply) Rollout {
 	return Rollout{
 		Status:      reply.GetRollout(),
 		Weights:     reply.GetConfig().GetWeights(),
+		Images:      reply.GetVariantImages(),
 		Quarantined: slices.DeleteFunc(slices.Clone(reply.GetConfig().GetQuarantinedVariants()), func(v string) bool { return slices.Contains(dormant, v) }),
 		Dormant:     len(dormant),
 	}
@@ -93,7 +95,11 @@ func (s Style) Block(r Rollout) []string {
 		if i == 0 {
 			label = "  weights  "
 		}
-		out = append(out, fmt.Sprintf("%s%s %-12s %3g %%", label, bar(w.GetWeight()), Clean(w.GetVariant()), float64(cmp.Or(w.GetBasisPoints(), 100*w.GetWeight()))/100))
+		line := fmt.Sprintf("%s%s %-12s %3g %%", label, bar(w.GetWeight()), Clean(w.GetVariant()), float64(cmp.Or(w.GetBasisPoints(), 100*w.GetWeight()))/100)
+		if image := r.Images[w.GetVariant()]; image != "" {
+			line += "  " + Clean(image)
+		}
+		out = append(out, line)
 	}
 	if !Ended(st.GetState()) && begun(st) {
 		out = append(out, "  elapsed  "+dwell(st, r.StepDwell))

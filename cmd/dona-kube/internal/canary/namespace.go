@@ -1,0 +1,91 @@
+package canary
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+)
+
+const configMapName = "dodona-stable"
+
+// namespace has the caches of a bound namespace.
+type namespace struct {
+	name                                                 string
+	deployments, replicaSets, pods, services, configMaps cache.SharedInformer
+}
+
+func (c *Controller) watchNamespace(ctx context.Context, name string) namespace {
+	var all metav1.ListOptions
+	owned := metav1.ListOptions{LabelSelector: appsv1.DefaultDeploymentUniqueLabelKey}
+	return namespace{
+		name:        name,
+		deployments: c.watch(ctx, c.apps, name, "deployments", new(appsv1.Deployment), all),
+		replicaSets: c.watch(ctx, c.apps, name, "replicasets", new(appsv1.ReplicaSet), owned),
+		pods:        c.watch(ctx, c.core, name, "pods", new(corev1.Pod), owned),
+		services:    c.watch(ctx, c.core, name, "services", new(corev1.Service), all),
+		configMaps:  c.watch(ctx, c.core, name, "configmaps", new(corev1.ConfigMap), metav1.ListOptions{FieldSelector: "metadata.name=" + configMapName}),
+	}
+}
+
+func (n namespace) synced() bool {
+	return n.deployments.HasSynced() && n.replicaSets.HasSynced() && n.pods.HasSynced() && n.services.HasSynced() && n.configMaps.HasSynced()
+}
+
+func owner(object metav1.Object) types.UID {
+	return ptr.Deref(metav1.GetControllerOfNoCopy(object), metav1.OwnerReference{}).UID
+}
+
+// workloads joins the caches of a namespace. users lists the Deployments of each Dodona service.
+func (c *Controller) workloads(n namespace, records map[string]string, readyNodes map[string]bool, users map[string][]string) (all []workload) {
+	pods, replicaSets := map[types.UID][]pod{}, map[types.UID][]replicaSet{}
+	for _, p := range items[corev1.Pod](n.pods) {
+		pods[owner(p)] = append(pods[owner(p)], pod{p, readyNodes[p.Spec.NodeName]})
+	}
+	for _, r := range items[appsv1.ReplicaSet](n.replicaSets) {
+		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records[r.Name], pods[r.UID]})
+	}
+	services := items[corev1.Service](n.services)
+	slices.SortFunc(services, func(a, b *corev1.Service) int { return cmp.Compare(a.Name, b.Name) })
+	for _, d := range items[appsv1.Deployment](n.deployments) {
+		w := workload{Deployment: d, replicaSets: replicaSets[d.UID]}
+		managed := slices.ContainsFunc(w.replicaSets, func(r replicaSet) bool { return r.gated() || r.record != "" })
+		var names []string
+		for _, s := range services {
+			if !selects(s, d) {
+				continue
+			}
+			w.problem = cmp.Or(w.problem, leak(s))
+			if name := s.Labels[discovery.ServiceLabel]; c.bindings.Has(n.name, name) && !slices.Contains(names, name) && (managed || ptr.Deref(d.Spec.Replicas, 1) > 0) {
+				names, users[name] = append(names, name), append(users[name], w.key())
+			}
+		}
+		if !managed || d.DeletionTimestamp != nil {
+			continue
+		}
+		slices.SortFunc(w.replicaSets, func(a, b replicaSet) int { return b.revision() - a.revision() })
+		switch {
+		case w.replicaSets[0].label != "":
+			w.problem = "its template has the label " + c.variantLabel + "; remove it"
+		case len(names) == 0:
+			w.problem = "no Service selects it with the label " + discovery.ServiceLabel + " and a service that is bound to this namespace"
+		case len(names) > 1:
+			w.problem = "it belongs to several services: " + strings.Join(names, ", ")
+		default:
+			w.service = names[0]
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
+func (w workload) key() string { return w.Namespace + "/" + w.Name }

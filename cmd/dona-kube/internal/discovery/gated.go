@@ -1,0 +1,46 @@
+package discovery
+
+// A GatedPod adds what an EndpointSlice does not show about a pod with the canary gate.
+type GatedPod struct {
+	Variant   string
+	Healthy   bool // ready, or it would be without the gate
+	Leaving   bool // evicted, or on a silent node: not a crash
+	CrashLoop bool // published although it was never healthy, so that its rollout fails
+	Hidden    bool // not published yet, because the hosts do not know its variant
+}
+
+func (g GatedPod) adjust(s state) state {
+	switch {
+	case s == notReady && g.Leaving:
+		return stopped
+	case s == notReady && g.Healthy:
+		return ready
+	}
+	return s
+}
+
+// SetGated replaces the gated pods of a namespace, by UID. nil means that they are not known
+// yet: until then, the endpoints of pods without a variant label do not change.
+func (x *Index) SetGated(namespace string, pods map[string]GatedPod) {
+	x.update(func() {
+		old := x.gated[namespace]
+		x.gated[namespace] = pods
+		if old == nil {
+			for uid := range x.slicesOf {
+				x.markPod(uid)
+			}
+		}
+		for _, side := range []map[string]GatedPod{old, pods} {
+			for uid := range side {
+				if old[uid] != pods[uid] {
+					x.markPod(uid)
+				}
+			}
+		}
+	})
+}
+
+// SetGatedProblems replaces the problems of gated Deployments.
+func (x *Index) SetGatedProblems(problems []string) {
+	x.update(func() { x.gatedProblems = problems })
+}

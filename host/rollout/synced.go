@@ -1,0 +1,129 @@
+package rollout
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// SyncVariants follows a controller's rolling update, and returns the status of its canary or
+// else of its stable variant. Only a changed request has an effect, so that polling does not
+// undo what an operator does. prepare runs first, in the same transaction.
+func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1.SyncVariantsRequest, prepare func(store.Tx) error) (status *donav1.VariantStatus, err error) {
+	digest := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", req.Revision, req.Stable.GetName(), req.Canary.GetName()))
+	read := func(tx store.ReadTx) error {
+		status = nil
+		l, err := c.loadLineup(tx, req.Service)
+		if err == nil && bytes.Equal(l.Synced[req.Source], digest[:]) {
+			status, err = c.VariantStatus(tx, req.Service, cmp.Or(req.Canary, req.Stable).Name)
+		}
+		return err
+	}
+	if err := c.o.Store.View(ctx, read); err != nil || status != nil {
+		return status, err
+	}
+	defer c.again()
+	err = c.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
+		if err := read(tx); err != nil || status != nil {
+			return err
+		}
+		if err := prepare(tx); err != nil {
+			return err
+		}
+		if err := c.editVariants(tx, req.Service, func(h history) { h.noteSynced(req, digest[:]) }); err != nil {
+			return err
+		}
+		if err := c.o.Audit.Append(tx, req.Service, audit.Entry{Kind: "variant.sync", Actor: actor, Detail: map[string]string{
+			"stable": req.Stable.Name, "canary": req.Canary.GetName(), "image": cmp.Or(req.Canary, req.Stable).Image,
+		}}); err != nil {
+			return err
+		}
+		if err := c.follow(tx, actor, req.Service, req.Stable.Name, req.Canary.GetName()); err != nil {
+			return err
+		}
+		return read(tx)
+	})
+	return status, err
+}
+
+// noteSynced makes the request's variants the newest, and cancels the rollouts that earlier
+// requests queued.
+func (h history) noteSynced(req *donav1.SyncVariantsRequest, digest []byte) {
+	for _, v := range h.Variants {
+		if v.Rolling && v.Stage == waiting {
+			h.keep(v.Variant)
+		}
+	}
+	for _, synced := range []*donav1.SyncedVariant{req.Stable, req.Canary} {
+		if synced != nil {
+			v := h.keep(synced.Name)
+			v.Rolling, v.Image = true, synced.Image
+			at := h.index(v.Variant)
+			h.Variants = append(slices.Delete(h.Variants, at, at+1), v)
+		}
+	}
+	if h.Synced == nil {
+		h.Synced = map[string][]byte{}
+	}
+	h.Synced[req.Source] = digest
+}
+
+// follow gives the traffic to stable, and queues canary unless it is empty.
+func (c *Controller) follow(tx store.Tx, actor, service, stable, canary string) error {
+	l, err := c.loadLineup(tx, service)
+	if err != nil {
+		return err
+	}
+	if l.quarantined(stable) != nil { // its pods replace all others regardless
+		if err := c.lift(tx, actor, service, stable, "its controller made it the stable variant"); err != nil {
+			return err
+		}
+	}
+	spec := l.rollout.GetSpec()
+	sameStable := l.rollingOut() && spec.StableVariant == stable
+	switch {
+	case sameStable && spec.CanaryVariant == canary, !l.rollingOut() && slices.Equal(l.serving, []string{canary}):
+		return nil
+	case sameStable && l.rollout.Deferred != 0 && canary != "": // the next rollout keeps whichever can serve
+	case sameStable && canary != "":
+		_, _, err = c.operate(tx, actor, service, Supersede, "superseded by "+canary)
+	case sameStable && l.rollout.Deferred == 0:
+		_, _, err = c.operate(tx, actor, service, Abort, "the workload was reverted to "+stable)
+	default:
+		err = c.moveTraffic(tx, actor, l, stable)
+	}
+	if err != nil || canary == "" || l.quarantined(canary) != nil || !l.template.GetAuto() {
+		return err
+	}
+	return c.editVariants(tx, service, func(h history) { h.queue(canary, tx.Now()) })
+}
+
+// moveTraffic makes a variant the only one with weight. The variant that it replaces keeps
+// serving in proportion to its endpoints.
+func (c *Controller) moveTraffic(tx store.Tx, actor string, l *lineup, to string) error {
+	from := l.serving
+	switch spec := l.rollout.GetSpec(); {
+	case l.rollingOut():
+		from = []string{spec.StableVariant, spec.CanaryVariant}
+	case len(from) == 0 && !l.template.GetAuto(): // every endpoint serves
+		return nil
+	case len(from) == 0:
+		from = l.present
+	}
+	if i := slices.IndexFunc(from, func(variant string) bool { return variant != to }); i >= 0 {
+		spec := &donav1.StartRolloutRequest{Service: l.service, CanaryVariant: to, StableVariant: from[i], StandbySeconds: new(uint32(DefaultStandbySeconds))}
+		_, err := c.Switch(tx, actor, spec, "a rolling update replaces "+from[i]+" without a canary")
+		return err
+	}
+	if len(l.serving) > 0 {
+		return nil
+	}
+	return c.o.Service.PutWeights(tx, l.service, []*donav1.VariantWeight{{Variant: to, Weight: 100}}, "")
+}
