@@ -92,6 +92,12 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 	@.ci/install $(KUBE_TOOLS) || [ -z "$${CI:-}" ]
 	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 20m ./...
 
+.PHONY: test-kubelet
+test-kubelet: ## release through the chart and the image on a real kubelet; requires root on Debian and cgroup v1
+	@.ci/install $(KUBE_TOOLS) containerd containernetworking-plugins kube-proxy kube-scheduler kubectl kubelet nft runc
+	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+	$(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 30m -run '^TestKubelet$$' ./internal/e2e -dist '$(CURDIR)/$(CACHE)/dist'
+
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
 	@GORACE='atexit_sleep_ms=10 halt_on_error=1' .ci/test $@ -race -timeout 30m $(TESTFLAGS) \
