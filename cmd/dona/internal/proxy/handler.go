@@ -3,7 +3,6 @@ package proxy
 import (
 	"bufio"
 	"cmp"
-	"io"
 	"net"
 	"net/http"
 	"strconv"
@@ -33,6 +32,13 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 		} else if limit > 0 {
 			r.Body = http.MaxBytesReader(nil, r.Body, limit)
 		}
+		if s.buffers.limit > 0 {
+			reserved, ok := s.buffers.fill(w, r)
+			defer s.buffers.release(reserved)
+			if !ok {
+				return
+			}
+		}
 	}
 	s.ingress.Forward(w, r, &w.result)
 	w.complete = true
@@ -54,12 +60,7 @@ type response struct {
 }
 
 func (w *response) rejectTooLarge() {
-	const text = "request body too large\n"
-	w.result.Service, w.result.Reason, w.complete = w.server.config.Ingress.Service, "body_too_large", true
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
-	w.WriteHeader(http.StatusRequestEntityTooLarge)
-	_, _ = io.WriteString(w, text)
+	w.reject(http.StatusRequestEntityTooLarge, "body_too_large", "request body too large\n")
 }
 
 func (w *response) WriteHeader(status int) {

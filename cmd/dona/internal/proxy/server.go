@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -43,6 +44,7 @@ type Config struct {
 	MaxConnections  int           // required
 	ClientTimeout   time.Duration // required; for each read of a request body and each write
 	MaxBodyBytes    int64         // 0 = unlimited
+	BufferBytes     int64         // buffer request bodies, and reject larger ones; 0 = stream them
 	ShutdownDelay   time.Duration // between failing readiness and closing the listener
 	ShutdownTimeout time.Duration // for requests in flight
 
@@ -58,6 +60,7 @@ type Server struct {
 	metrics   *metrics
 	accessLog *logqueue.Queue // nil = none
 	warnings  *rate.Limiter
+	buffers   bodyBuffers
 
 	inFlight atomic.Int64
 	stopping atomic.Bool // responses close their connection
@@ -68,6 +71,7 @@ type Server struct {
 func New(client *dona.Client, config Config) (*Server, error) {
 	s := &Server{config: config, client: client, warnings: rate.NewLimiter(1, 10)}
 	config.Ingress.Request, config.Ingress.Rewrite = config.Targeting.request, s.rewrite
+	config.Ingress.Plaintext, s.buffers.limit = endpoint.Transports, config.BufferBytes
 	var err error
 	if s.ingress, err = client.Ingress(config.Ingress); err != nil {
 		return nil, err
