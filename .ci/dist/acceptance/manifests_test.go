@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -174,5 +175,49 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		if out, err := helmTemplate(t).try("--set", values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("--set %s: want an error with %q, got %v: %.300s", values, want, err, out)
 		}
+	}
+}
+
+func TestChartCanaryMode(t *testing.T) {
+	const (
+		bound  = "--set=services.a.namespace=shop,services.b.namespace=shop"
+		on     = "--set=controller.canary.enabled=true"
+		served = "--api-versions=admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"
+		common = "ConfigMap/dodona-stable PodDisruptionBudget/dodona-controller Role/dodona-controller:" + namespace + " RoleBinding/dodona-controller:" + namespace
+	)
+	off := render(t, bound, served)
+	for _, c := range []struct {
+		args     []string
+		added    string // no hook: kubectl apply would run it
+		policies int
+	}{
+		{[]string{"--set=controller.canary=null"}, "", 0},
+		{[]string{on}, common, 0},
+		{[]string{on, served, "--set=controller.canary.admissionPolicy=false"}, common, 0},
+		{[]string{on, served}, common, 2},
+	} {
+		var added []string
+		policies := 0
+		for name, o := range render(t, append(c.args, bound)...) {
+			if o.Kind == "MutatingAdmissionPolicy" {
+				policies++
+			} else if _, ok := off[name]; !ok && o.Kind != "MutatingAdmissionPolicyBinding" {
+				added = append(added, name)
+			}
+		}
+		if slices.Sort(added); strings.Join(added, " ") != c.added || policies != c.policies {
+			t.Errorf("%v adds %v and %d policies, want %s and %d", c.args, added, policies, c.added, c.policies)
+		}
+	}
+}
+
+func TestChartWarnsWithoutAdmissionPolicy(t *testing.T) {
+	install := runner{"helm", "install", "dodona", artifact(t, "dodona-*.tgz"), "--dry-run=client", "--set=services.a.namespace=shop"}
+	const warning = "this cluster does not serve MutatingAdmissionPolicy"
+	if notes := install.run(t, "--set=controller.canary.enabled=true"); !strings.Contains(notes, warning) || !strings.Contains(notes, `"readinessGates":null`) {
+		t.Errorf("the notes lack the warning or the way out:\n%s", notes[max(0, len(notes)-1500):])
+	}
+	if strings.Contains(install.run(t), warning) {
+		t.Error("the notes have a warning although canaries are off")
 	}
 }

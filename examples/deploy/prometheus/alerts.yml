@@ -50,6 +50,15 @@ groups:
         labels: {severity: info}
         annotations:
           summary: The rollout of {{ $labels.service }} has awaited approval for 30 minutes.
+      - alert: DodonaCanaryControllerDown # clears a day after the last scrape of dona-kube --canary
+        expr: >-
+          max by (job) (max_over_time(dona_kube_canary_ready[1d]))
+          unless max by (job) (dona_kube_canary_ready) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No dona-kube replica can open readiness gates. Without the admission policy, new stable pods do not become ready.
+          description: Restore the controller, or revert each Deployment to its stable version and remove the readiness gate dodona/promoted.
       - alert: DodonaStableFailing
         expr: >-
           max by (job, service) (dona_variant_error_ratio{role="stable"}) > 0.1

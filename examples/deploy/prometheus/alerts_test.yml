@@ -52,3 +52,18 @@ tests:
         exp_alerts:
           - exp_labels: {job: dodona, severity: critical}
             exp_annotations: {summary: A Dodona host cannot be scraped.}
+  - name: the canary controller is down when no replica is ready, or none is left
+    interval: 1m
+    input_series:
+      - {series: 'dona_kube_canary_ready{job="one-left", instance="a"}', values: 1x9 stale}
+      - {series: 'dona_kube_canary_ready{job="one-left", instance="b"}', values: 1x60}
+      - {series: 'dona_kube_canary_ready{job="never-ready", instance="a"}', values: 0x39 1x20}
+      - {series: 'dona_kube_canary_ready{job="gone", instance="a"}', values: 1x9 stale}
+      - {series: 'dona_kube_canary_ready{job="gone", instance="b"}', values: _x40 1x20}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DodonaCanaryControllerDown", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="never-ready"}', value: 1}
+          - {labels: '{job="gone"}', value: 1}
+      - {expr: 'ALERTS{alertname="DodonaCanaryControllerDown"}', eval_time: 45m, exp_samples: []}

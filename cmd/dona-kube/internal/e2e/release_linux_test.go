@@ -29,23 +29,25 @@ type release struct {
 	conns         [2]*grpc.ClientConn // of the admin
 }
 
-// guide returns the YAML example in the guide that starts with key.
+// guide returns the YAML example in the guide or the reference that starts with key.
 func (s *sandbox) guide(key string) string {
 	text, err := os.ReadFile(repository + "/docs/kubernetes.md")
 	s.check(err)
-	example := regexp.MustCompile("(?s)```yaml\n(" + key + ":.*?)```").FindSubmatch(text)
+	reference, err := os.ReadFile(repository + "/docs/kubernetes-reference.md")
+	s.check(err)
+	example := regexp.MustCompile("(?s)```yaml\n(" + key + ":.*?)```").FindSubmatch(append(text, reference...))
 	if example == nil {
 		s.Fatalf("the guide has no example that starts with %s", key)
 	}
 	return string(example[1])
 }
 
-// install uses the guide's values. With redis, the release has two hosts.
+// install uses the guide's values, without canaries. With redis, the release has two hosts.
 func install(t testing.TB, redis bool) *release {
 	r := &release{cluster: newCluster(newSandbox(t))}
 	r.check(os.CopyFS(r.path("chart"), os.DirFS(repository+"/examples/deploy/helm/dodona")))
 	r.write("values.yaml", r.guide("services"))
-	flags := "-f values.yaml"
+	flags := "-f values.yaml --set controller.canary.enabled=false"
 	if redis {
 		r.start("redis", strings.Fields("redis-server --bind 127.0.0.1 --appendonly yes --appendfsync always")...)
 		flags += " --set host.replicas=2,redis.url=redis://127.0.0.1:6379"

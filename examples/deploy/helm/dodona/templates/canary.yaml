@@ -60,4 +60,32 @@ spec:
     namespaceSelector:
       matchExpressions:
         - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson $namespaces }}}
+{{- $name = print (include "dodona.name" $) "-keep-watch." $.Release.Namespace }}
+---
+# Once no binding uses ConfigMaps, an API server stops watching them for policies until it
+# restarts, and a reinstalled policy has no effect. This pair changes nothing and outlives the
+# release, so that one binding remains. See https://github.com/kubernetes/kubernetes/issues/130887.
+apiVersion: admissionregistration.k8s.io/{{ $version }}
+kind: MutatingAdmissionPolicy
+metadata:
+  name: {{ $name }}
+  annotations: {helm.sh/resource-policy: keep}
+spec:
+  failurePolicy: Ignore
+  reinvocationPolicy: Never
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [dodona.invalid], apiVersions: [v1], resources: [none], operations: [CREATE]}
+  mutations:
+    - {patchType: JSONPatch, jsonPatch: {expression: '[JSONPatch{op: "test", path: "/kind", value: "None"}]'}}
+---
+apiVersion: admissionregistration.k8s.io/{{ $version }}
+kind: MutatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}
+  annotations: {helm.sh/resource-policy: keep}
+spec:
+  policyName: {{ $name }}
+  paramRef: {name: dodona-stable, parameterNotFoundAction: Allow}
 {{- end }}
