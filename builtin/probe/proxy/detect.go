@@ -41,10 +41,9 @@ func (k *check) candidates() []controlplanev1.Proxy_Protocol {
 const (
 	certain       = iota
 	socks4Works   // the server may also speak a better protocol
-	loginRejected // SOCKS4 would report this like an unreachable target
+	loginRejected // by SOCKS5; SOCKS4 would report this like an unreachable target
 	socks4Replied
 	socks5Replied // but it denies addresses, as Dante does if only SOCKS4 is allowed
-	badCertificate
 	requestRejected
 	hintFailed
 	guessFailed
@@ -113,11 +112,11 @@ func (k check) try(ctx context.Context, req *pluginv1.CheckRequest, protocol con
 		}
 		return attempt{r, certain}
 	}
-	switch {
-	case r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH:
+	switch auth := r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH; {
+	case auth && k.via.Absolute(), protocol == https && strings.Contains(r.Detail, "certificate"):
+		return attempt{r, certain}
+	case auth:
 		return attempt{r, loginRejected}
-	case protocol == https && strings.Contains(r.Detail, "certificate"):
-		return attempt{r, badCertificate}
 	case r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS:
 		return attempt{r, requestRejected}
 	case hinted:

@@ -1,0 +1,34 @@
+//go:build compat
+
+package compat
+
+import (
+	"fmt"
+	"net"
+	"testing"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+)
+
+// A released gateway rejects a whole snapshot that has one SOCKS4 proxy.
+func TestReleasedGatewayIsNotSentSOCKS4(t *testing.T) {
+	eachRelease(t, func(t *testing.T, released version) {
+		d := newDeployment(t, released, "embedded")
+		d.cli = current
+		d.startHost(current)
+		d.configurePool()
+		p := proxytest.Start(t, proxytest.Options{Talk: func(c net.Conn) {
+			_, _ = c.Read(make([]byte, 512))
+			_, _ = c.Write([]byte{0, 91, 0, 0, 0, 0, 0, 0}) // passes BASIC, and fails every request
+		}}).Proxy()
+		d.dona("pool import main", d.write("socks4.txt", fmt.Sprintf("socks4://%s:%d\n", p.GetHost(), p.GetPort())))
+		poll(t, func() error {
+			if list := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies --state available"); len(list.GetProxies()) != 3 {
+				return fmt.Errorf("want 3 available proxies, got %s", d.dona("pool proxies"))
+			}
+			return nil
+		})
+		d.checkGateway(d.startGateway(released))
+	})
+}
