@@ -53,7 +53,7 @@ type hop struct {
 // attempt prefers another variant.
 func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	ctx, body := req.Context(), req.Body
-	a := &attempt{hop: h, req: req}
+	a := newAttempt(h, req)
 	var err error
 	if a.pick, err = h.pick(ctx); err != nil {
 		closeBody(body)
@@ -81,7 +81,7 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 		}
 		h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
 		from := a.pick.Decision
-		a = &attempt{hop: h, req: req}
+		a = newAttempt(h, req)
 		if a.pick, next = h.service.failover(ctx, h.request, from, h.attempts == maxAttempts-1); next != nil {
 			closeBody(body)
 			return nil, errors.Join(err, next)

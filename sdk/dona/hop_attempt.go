@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 type attempt struct {
 	hop  *hop
 	req  *http.Request // as the caller made it
+	out  http.Request  // as the endpoint gets it
 	url  url.URL       // with the endpoint's address
 	pick Pick
 	call flight.Call
@@ -39,6 +41,23 @@ type attempt struct {
 	resp   *http.Response
 	body   io.ReadCloser
 	status flight.Status
+}
+
+var attempts = sync.Pool{New: func() any { return new(attempt) }}
+
+func newAttempt(h *hop, req *http.Request) *attempt {
+	a := attempts.Get().(*attempt)
+	a.hop, a.req = h, req
+	return a
+}
+
+// recycle reuses a closed attempt if no other goroutine can refer to it. That is known only in
+// dona proxy, which closes a response once, and only if the transport ran without calling Done.
+func (a *attempt) recycle() {
+	if a.ctx.Context != nil && a.upload == nil && !a.upgraded.Load() && !a.ctx.watched() {
+		*a = attempt{}
+		attempts.Put(a)
+	}
 }
 
 // send makes the attempt. retry reports whether the request, apart from its body,
@@ -81,7 +100,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
 	if h.timeout > 0 || h.service.calls.Grace > 0 {
 		a.call.Aborter = a
-		if _, ok := ctx.(cancelNotifier); ok {
+		if _, ok := ctx.(cancelNotifier); ok && h.inbound != nil {
 			a.ctx.Context, ctx = ctx, &a.ctx
 		} else {
 			ctx, a.cancel = context.WithCancelCause(ctx)
@@ -101,7 +120,8 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 			GotConn: func(httptrace.GotConnInfo) { a.connecting.Store(false) },
 		})
 	}
-	out := req.WithContext(ctx)
+	a.out = *req.WithContext(ctx)
+	out := &a.out
 	if h.inbound == nil {
 		out.Header = req.Header.Clone() // the application's base transport may add to it
 	}

@@ -54,6 +54,13 @@ func (c *attemptContext) Done() <-chan struct{} {
 	return c.standard.Done()
 }
 
+// watched reports whether Done has been called.
+func (c *attemptContext) watched() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.standard != nil
+}
+
 func (c *attemptContext) Err() error {
 	err := c.Context.Err()
 	if err == nil && c.cancelled.Load() {

@@ -108,6 +108,7 @@ func (a *attempt) resetEndsRejection(err error) bool {
 
 func (a *attempt) Close() error {
 	a.end(flight.Cancelled, a.status)
+	defer a.recycle()
 	defer a.releaseContext()
 	return a.body.Close()
 }

@@ -76,12 +76,7 @@ func appendHead(to []byte, req *http.Request, last bool) []byte {
 		to = append(append(to, '?'), req.URL.RawQuery...)
 	}
 	to = append(append(append(to, " HTTP/1.1\r\nHost: "...), cmp.Or(req.Host, req.URL.Host)...), "\r\n"...)
-	header := req.Header
-	if agent := header["User-Agent"]; len(agent) > 0 && agent[0] == "" { // as for net/http, it means none
-		header = maps.Clone(header)
-		delete(header, "User-Agent")
-	}
-	to = wire.AppendHeader(to, header)
+	to = wire.AppendHeader(to, req.Header)
 	switch {
 	case hasBody(req) && req.ContentLength <= 0:
 		to = append(to, "Transfer-Encoding: chunked\r\n"...)
@@ -93,7 +88,7 @@ func appendHead(to []byte, req *http.Request, last bool) []byte {
 	case req.Method == http.MethodPost, req.Method == http.MethodPut, req.Method == http.MethodPatch:
 		to = append(to, "Content-Length: 0\r\n"...)
 	}
-	if last && header["Upgrade"] == nil {
+	if last && req.Header["Upgrade"] == nil {
 		to = append(to, "Connection: close\r\n"...)
 	}
 	return append(to, "\r\n"...)

@@ -1,0 +1,114 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// simulatedEndpoint closes each connection after keepAlive, and records the idle timeout of the
+// pool that carried the last request.
+type simulatedEndpoint struct {
+	keepAlive time.Duration
+	err       error
+	lastPool  time.Duration
+}
+
+type simulatedPool struct {
+	endpoint *simulatedEndpoint
+	idle     time.Duration
+}
+
+func (p simulatedPool) RoundTrip(req *http.Request) (*http.Response, error) {
+	p.endpoint.lastPool = p.idle
+	if trace := httptrace.ContextClientTrace(req.Context()); trace != nil {
+		conn, _ := net.Pipe()
+		time.AfterFunc(p.endpoint.keepAlive, func() { _ = conn.Close() })
+		trace.GotConn(httptrace.GotConnInfo{Conn: conn})
+		trace.PutIdleConn(nil)
+	}
+	return nil, p.endpoint.err
+}
+
+func TestReusePolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pooled, single, trial = time.Hour, time.Duration(0), trialValidity
+		e := &simulatedEndpoint{keepAlive: 2 * time.Second}
+		policy := newReusePolicy(pooled, func(idle time.Duration) http.RoundTripper { return simulatedPool{e, idle} })
+		expect := func(after time.Duration, method, address, body string, want time.Duration) {
+			t.Helper()
+			<-time.After(after)
+			synctest.Wait()
+			req, err := http.NewRequest(method, "http://"+address, strings.NewReader(body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err = policy.RoundTrip(req); !errors.Is(err, e.err) || e.lastPool != want { //nolint:bodyclose // there is no response
+				t.Errorf("%s used the pool with idle timeout %v, want %v; error %v", method, e.lastPool, want, err)
+			}
+		}
+		expect(0, "GET", "a", "", pooled)
+		expect(0, "POST", "a", "", trial)
+		expect(0, "GET", "a", "body", single)
+		expect(trialDuration-1, "DELETE", "a", "", single)
+		expect(1, "POST", "a", "", briefIdle)
+		expect(0, "POST", "b", "", trial)
+		expect(0, "POST", "b", "", single)
+
+		expect(trialInterval, "POST", "a", "", trial)
+		expect(0, "POST", "a", "", briefIdle) // the previous result is valid meanwhile
+		e.err = errors.New("reset")
+		expect(0, "POST", "a", "", briefIdle)
+		e.err = nil
+		expect(0, "POST", "a", "", trial)
+		expect(0, "POST", "a", "", single)
+
+		expect(2*trialValidity, "POST", "a", "", trial)
+		expect(0, "POST", "a", "", single) // the result has expired
+		expect(trialDuration, "POST", "a", "", briefIdle)
+
+		for _, e.keepAlive = range []time.Duration{0, 900 * time.Millisecond} {
+			expect(trialInterval+1, "POST", "a", "", trial)
+			expect(trialDuration, "POST", "a", "", single)
+		}
+	})
+}
+
+type notifyingContext struct {
+	context.Context
+	notify func()
+}
+
+func (c *notifyingContext) OnCancel(f func()) { c.notify = f }
+
+func TestAttemptContext(t *testing.T) {
+	for _, doneFirst := range []bool{false, true} {
+		parent, calls := &notifyingContext{Context: t.Context()}, 0
+		ctx := &attemptContext{Context: parent}
+		ctx.OnCancel(func() { calls++ })
+		var child context.Context = ctx
+		if doneFirst {
+			var cancel func()
+			child, cancel = context.WithCancel(ctx)
+			defer cancel()
+		}
+		if ctx.Err() != nil || parent.notify == nil {
+			t.Fatalf("before cancellation: error %v, registered with the parent: %t", ctx.Err(), parent.notify != nil)
+		}
+		ctx.cancel(ErrUpstreamTimeout)
+		ctx.cancel(nil)
+		<-child.Done()
+		if cause := context.Cause(child); calls != 1 || !errors.Is(cause, ErrUpstreamTimeout) || !errors.Is(ctx.Err(), context.Canceled) {
+			t.Errorf("%d calls, cause %v, error %v", calls, cause, ctx.Err())
+		}
+		if ctx.OnCancel(func() { calls++ }); calls != 2 {
+			t.Error("a function that is set after cancellation was not called")
+		}
+	}
+}
