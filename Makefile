@@ -19,7 +19,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server victoria-metrics
-KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager redis-server
+KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores. With many more, injected outages outlast real leases.
@@ -94,7 +94,7 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 
 .PHONY: test-kubelet
 test-kubelet: ## release through the chart and the image on a real kubelet; requires root on Debian and cgroup v1
-	@.ci/install $(KUBE_TOOLS) containerd containernetworking-plugins kube-proxy kube-scheduler kubectl kubelet nft runc
+	@.ci/install $(KUBE_TOOLS) containerd containernetworking-plugins kube-proxy kube-scheduler kubelet nft runc
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 30m -run '^TestKubelet$$' ./internal/e2e -dist '$(CURDIR)/$(CACHE)/dist'
 
