@@ -26,7 +26,8 @@ type proxyFlags struct {
 
 	config proxy.Config
 
-	listen, metricsListen, accessLog   string
+	listen, metricsListen, takeover    string
+	accessLog                          string
 	caller, region, zone, cacheDir     string
 	cert, key                          string
 	upstreamCA, upstreamName           string
@@ -40,7 +41,7 @@ type proxyFlags struct {
 
 func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	c := &f.config
-	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required)")
+	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required without socket activation)")
 	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
@@ -54,32 +55,41 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
 	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; 0 = no limit")
-	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection; must be shorter than the endpoint's keep-alive timeout")
+	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; 0 = do not reuse connections")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
 	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
+	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant; use it for websites")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
 	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")
 	fs.StringArrayVar(&f.attributeCookies, "attribute-cookie", nil, "set a flag attribute from a cookie, as `NAME=COOKIE`; repeatable")
 	fs.StringSliceVar(&f.trusted, "trusted-proxy", nil, "IP addresses or CIDR ranges whose X-Forwarded-* headers are kept")
 	fs.Int64Var(&c.MaxBodyBytes, "max-body-bytes", 0, "respond 413 to larger request bodies, except gRPC; 0 = no limit")
+	fs.Int64Var(&c.BufferBytes, "buffer-request-bytes", 0, "read request bodies, except gRPC, completely before calling an endpoint, and respond 413 to larger ones; 0 = stream them")
 	fs.IntVar(&c.MaxConnections, "max-connections", 10_000, "maximum number of open client connections")
 	fs.DurationVar(&c.ClientTimeout, "client-timeout", time.Minute, "how long a client may stall while sending a request or reading a response")
 	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address for /metrics, /healthz and /readyz")
 	fs.StringVar(&f.accessLog, "access-log", "", "append one JSON line per request to this file; - for stdout")
+	fs.StringVar(&f.takeover, "takeover-socket", "", "Unix socket path through which a new proxy takes over the listeners of the running one")
 	fs.DurationVar(&c.ShutdownDelay, "shutdown-delay", 0, "how long to keep accepting connections after a signal, while /readyz fails")
 	fs.DurationVar(&c.ShutdownTimeout, "shutdown-timeout", 25*time.Second, "how long to wait for requests in flight at shutdown")
 }
 
-func (f *proxyFlags) resolve(fs *pflag.FlagSet) (err error) {
+func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	fs.Visit(func(flag *pflag.Flag) { err = cmp.Or(err, checkProxyFlag(flag)) })
 	if err != nil {
 		return err
 	}
-	if f.listen == "" {
+	if f.listen == "" && !activated {
 		return cliapp.Usagef("--listen is required, for example --listen 127.0.0.1:8080")
+	}
+	if f.takeover != "" && activated {
+		return cliapp.Usagef("--takeover-socket cannot be combined with socket activation")
+	}
+	if f.config.Ingress.IdleTimeout == 0 {
+		f.config.Ingress.IdleTimeout = -1 // the SDK reads 0 as its default
 	}
 	for _, text := range f.trusted {
 		prefix, err := netip.ParsePrefix(text)
@@ -107,7 +117,7 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		err = limits.Service(value)
 	case "region", "zone":
 		err = limits.OptionalName(value)
-	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name":
+	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name", "takeover-socket":
 		if value == "" {
 			return cliapp.Usagef("--%s must not be empty", flag.Name)
 		}
@@ -120,11 +130,11 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 			return cliapp.Usagef("--%s must be HOST:PORT or :PORT, got %s", flag.Name, limits.Quote(value))
 		}
-	case "upstream-timeout", "stream-grace", "shutdown-delay", "shutdown-timeout", "max-body-bytes":
+	case "upstream-timeout", "upstream-idle-timeout", "stream-grace", "shutdown-delay", "shutdown-timeout", "max-body-bytes", "buffer-request-bytes":
 		if strings.HasPrefix(value, "-") {
 			return cliapp.Usagef("--%s must not be negative, got %s", flag.Name, value)
 		}
-	case "upstream-idle-timeout", "client-timeout", "max-connections":
+	case "client-timeout", "max-connections":
 		if strings.HasPrefix(value, "-") || value == "0" || value == "0s" {
 			return cliapp.Usagef("--%s must be positive, got %s", flag.Name, value)
 		}

@@ -35,14 +35,14 @@ func Command(a *cliapp.App) *cobra.Command {
 rollouts, flags and residency rules, and reports each outcome for canary analysis.
 Without --service, the ingress rules select the service by host and path.
 
-  dona proxy --listen 127.0.0.1:8080 --service checkout --unit-cookie session
+  dona proxy --listen 127.0.0.1:8080 --service web --sticky
   dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge
 
 The proxy keeps serving while no host is reachable. On SIGINT or SIGTERM it finishes
 the requests in flight and exits with code 0.`,
 		Args: cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := f.resolve(cmd.Flags()); err != nil {
+			if err := f.resolve(cmd.Flags(), activated(a)); err != nil {
 				return err
 			}
 			return runProxy(cmd.Context(), a, &f)
@@ -83,17 +83,10 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		defer func() { _ = file.Close() }()
 		config.AccessLog = file
 	}
-	public, err := listenTCP("--listen", f.listen)
-	if err != nil {
+	var l listeners
+	defer l.close()
+	if err := l.open(a, f); err != nil {
 		return err
-	}
-	defer func() { _ = public.Close() }()
-	var admin *net.TCPListener
-	if f.metricsListen != "" {
-		if admin, err = listenTCP("--metrics-listen", f.metricsListen); err != nil {
-			return err
-		}
-		defer func() { _ = admin.Close() }()
 	}
 	server, err := proxy.New(w.Client, config)
 	if err != nil {
@@ -105,26 +98,36 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	if a.Getenv("GOGC") == "" && a.Getenv("GOMEMLIMIT") == "" {
 		proxy.TuneGC(ctx)
 	}
-	startup, cancel := context.WithTimeout(ctx, min(a.Timeout, proxyStartupWait))
-	defer cancel()
-	if err := server.Ready(startup); err != nil && ctx.Err() == nil {
-		w.Log.Warn("no routing configuration yet; responding 503 until a host provides it", "error", err)
+	if l.predecessor != nil {
+		startup, cancel := context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+		if err := server.ServicesReady(startup); err != nil {
+			return cliapp.Failf("FAILED", "no routing configuration; the running proxy keeps the port: %v", err)
+		}
+	} else {
+		startup, cancel := context.WithTimeout(ctx, min(a.Timeout, proxyStartupWait))
+		defer cancel()
+		if err := server.Ready(startup); err != nil && ctx.Err() == nil {
+			w.Log.Warn("no routing configuration yet; responding 503 until a host provides it", "error", err)
+		}
 	}
-	if err := announceProxy(a, public, admin, config.Certificate != nil); err != nil {
+	if err := announceProxy(a, l.public, l.admin, config.Certificate != nil); err != nil {
 		return err
 	}
-	if err := server.Serve(ctx, public, admin); err != nil {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	if l.takeover != nil {
+		go func() {
+			if l.handOver(ctx) {
+				w.Log.Info("another proxy took over the listeners")
+				stop(proxy.ErrReplaced)
+			}
+		}()
+	}
+	if err := server.Serve(ctx, l.public, l.admin); err != nil {
 		return cliapp.Failf("FAILED", "the proxy stopped: %v", err)
 	}
 	return nil
-}
-
-func listenTCP(flag, address string) (*net.TCPListener, error) {
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, cliapp.Failf("FAILED", "%s: %v", flag, err)
-	}
-	return l.(*net.TCPListener), nil
 }
 
 func announceProxy(a *cliapp.App, public, admin *net.TCPListener, secure bool) error {
