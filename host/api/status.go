@@ -8,6 +8,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
@@ -73,7 +74,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if built, err = s.Plane.Build(tx, name, before); err != nil {
 			return err
 		}
-		reply.Config, reply.Warnings = built.Config, built.Warnings(reply.Stats)
+		reply.Config, reply.Warnings = withoutCookieKey(built.Config), built.Warnings(reply.Stats)
 		return s.Plane.AddVariantStatus(tx, built, reply)
 	})
 	if err != nil {
@@ -158,4 +159,15 @@ func (s *ControlPlane) ListServices(ctx context.Context, _ *donav1.ListServicesR
 		return err
 	})
 	return reply, err
+}
+
+// withoutCookieKey returns a shallow copy, because status output ends up in logs and tickets.
+func withoutCookieKey(config *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
+	out := &donav1.ConfigSnapshot{}
+	config.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		out.ProtoReflect().Set(field, value)
+		return true
+	})
+	out.CookieKey = nil
+	return out
 }

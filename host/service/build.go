@@ -85,6 +85,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	}
 	next.seal()
 	if next.watched != nil {
+		next.watched.Config.CookieKey = next.Config.CookieKey
 		next.watched.seal()
 	}
 	return next, nil
@@ -161,6 +162,11 @@ func (p *Plane) readRest(tx store.ReadTx, service string, config *donav1.ConfigS
 	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
+	var head statev1.ServiceHead
+	if _, err := loadDerived(tx, headKey(service), &head); err != nil {
+		return err
+	}
+	config.CookieKey = head.CookieKey
 	weights, _, err := p.Weights(tx, service)
 	if err != nil {
 		return err
@@ -248,7 +254,8 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: next, Weight: next.weight(), Damage: next.damage,
 		Unchanged: &donav1.ConfigSnapshot{
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
-			LastResort: config.LastResort, // the checksum does not show whether the client has it
+			// The checksum does not show whether the client has these.
+			LastResort: config.LastResort, CookieKey: config.CookieKey,
 		},
 	}, nil
 }

@@ -34,6 +34,9 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 		d.QuarantinedVariants = to.QuarantinedVariants
 		d.Replaced = append(d.Replaced, donav1.ConfigSnapshot_SECTION_QUARANTINED_VARIANTS)
 	}
+	if !slices.Equal(from.CookieKey, to.CookieKey) {
+		d.CookieKey = to.CookieKey
+	}
 	// It has no section number, because released clients reject unknown ones.
 	if d.LastResort = to.LastResort; to.LastResort != nil && proto.Equal(from.LastResort, to.LastResort) {
 		d.LastResort = &donav1.LastResort{Unchanged: true}

@@ -15,6 +15,7 @@
 package service
 
 import (
+	"crypto/rand"
 	"slices"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -114,6 +115,9 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	}
 	head.Endpoints, head.Flags, head.EncodedBytes = uint32(max(endpoints, 0)), uint32(max(flags, 0)), uint64(max(bytes, 0))
 	head.Configured = head.Configured || c.configured
+	if len(head.CookieKey) == 0 {
+		head.CookieKey = []byte(rand.Text()[:cookieKeyBytes])
+	}
 	if c.cell != nil {
 		c.cell(&head)
 	}
@@ -230,10 +234,12 @@ func (p *Plane) Services(tx store.ReadTx) ([]string, error) {
 // maxVersionBytes is what a version takes at most, with its tag.
 const maxVersionBytes = 11
 
-// frameBytes is what a snapshot without any item takes: service, version, checksum
+const cookieKeyBytes = 26 // of base32: 130 bits
+
+// frameBytes is what a snapshot without any item takes: service, version, cookie key, checksum
 // and form.
 func frameBytes(service string) int {
-	return 2 + len(service) + maxVersionBytes + 2 + digest.Size + 2
+	return 2 + len(service) + maxVersionBytes + 2 + digest.Size + 2 + 3 + cookieKeyBytes
 }
 
 // itemBytes is what an item adds to the encoded snapshot; nothing when it is nil.
