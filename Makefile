@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin:$(CURDIR)/$(CACHE)
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid tinyproxy valkey-sentinel valkey-server victoria-metrics
+TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
