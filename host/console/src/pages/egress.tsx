@@ -168,7 +168,12 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
               ],
               [
                 "State",
-                (p) => <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>,
+                (p) =>
+                  p.state === "STATE_AVAILABLE" && p.denied_routings ? (
+                    <Badge tone="warn">Excluded from {p.denied_routings.join(", ")}</Badge>
+                  ) : (
+                    <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>
+                  ),
               ],
               ["Upstream", (p) => p.upstream],
               ["Gateway", (p) => p.owner_worker_id],
@@ -192,6 +197,14 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
       <Pager paging={page.paging} total={total} />
     </Card>
   );
+}
+
+function warnings(u: UpstreamAvailability): string[] {
+  const excluded = Object.entries(u.excluded ?? {}).map(
+    ([routing, n]) =>
+      `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies excluded from routing ${routing} by its URL check`,
+  );
+  return [...excluded, ...(u.alarms ?? [])];
 }
 
 export function Egress() {
@@ -219,7 +232,11 @@ export function Egress() {
           value={inState(...Object.keys(tones))}
           note={`In ${plural(upstreams.length, "upstream")}`}
         />
-        <Stat name="Available" value={inState("AVAILABLE")} note="Ready for traffic" />
+        <Stat
+          name="Available"
+          value={inState("AVAILABLE")}
+          note={upstreams.some((u) => u.excluded) ? "Some are excluded from a routing" : "Ready for traffic"}
+        />
         <Stat name="Failing" value={inState("SUSPECT", "UNHEALTHY")} note="Suspect or unhealthy" />
         <Stat
           name="Gateways"
@@ -234,6 +251,13 @@ export function Egress() {
               <strong>{u.upstream}:</strong> {u.source.problems.join("; ")}
             </Notice>
           ),
+      )}
+      {upstreams.flatMap((u) =>
+        warnings(u).map((text) => (
+          <Notice key={`${u.upstream} ${text}`} tone="warn">
+            <strong>{u.upstream}:</strong> {text}
+          </Notice>
+        )),
       )}
       <Card title="Upstreams">
         <Loaded query={pool}>{() => <Upstreams rows={upstreams} />}</Loaded>
