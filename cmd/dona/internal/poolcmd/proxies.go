@@ -1,9 +1,11 @@
 package poolcmd
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,7 +15,9 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/pool/proxylist"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -138,6 +142,41 @@ func availabilityCommand(a *cliapp.App) *cobra.Command {
 	}
 }
 
+// proxyArg accepts an ID, or an address, which has a port.
+func proxyArg(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || !strings.Contains(args[0], ":") {
+		return cliapp.Args("PROXY")(cmd, args)
+	}
+	if _, err := proxylist.ParseLine(args[0], false); err != nil {
+		return cliapp.Usagef("PROXY must be an ID or [scheme://]host:port, without credentials")
+	}
+	return nil
+}
+
+// proxyID resolves [scheme://]host:port to the only proxy with that address.
+func proxyID(c *cliapp.Conn, arg string) (string, error) {
+	want, err := proxylist.ParseLine(arg, false)
+	if err != nil {
+		return arg, nil // an ID
+	}
+	all, err := listProxies(c, &controlplanev1.ListProxiesRequest{Query: want.Address()}, maxLimit)
+	var ids []string
+	for _, s := range all.GetProxies() {
+		if p := s.GetProxy(); p.GetHost() == want.Host && p.GetPort() == uint32(want.Port) && cmp.Or(want.Protocol, p.Protocol) == p.Protocol {
+			ids = append(ids, p.ProxyId)
+		}
+	}
+	switch {
+	case err != nil:
+		return "", err
+	case len(ids) == 0:
+		return "", cliapp.Failf("NOT_FOUND", "proxy %s not found", want)
+	case len(ids) > 1:
+		return "", cliapp.Usagef("%d proxies have the address %s; specify an ID, such as %s", len(ids), want, strings.Join(ids[:2], " or "))
+	}
+	return ids[0], nil
+}
+
 func drainCommand(a *cliapp.App) *cobra.Command {
 	request := &controlplanev1.BeginDrainRequest{}
 	cmd := &cobra.Command{
@@ -145,10 +184,12 @@ func drainCommand(a *cliapp.App) *cobra.Command {
 		Short: "Release a proxy from its worker once it is idle",
 		Long: `Release a proxy from its worker once it is idle. The command returns immediately; run
 it again to see the progress.`,
-		Args: cliapp.Args("PROXY"),
+		Args: proxyArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request.ProxyId = args[0]
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) (err error) {
+				if request.ProxyId, err = proxyID(c, args[0]); err != nil {
+					return err
+				}
 				return cliapp.CallAndPrint(c, "drain of "+args[0], c.Pool.BeginDrain, request, func(ticket *controlplanev1.DrainTicket) []string {
 					return []string{render.DrainLine(ticket)}
 				})
@@ -225,6 +266,7 @@ func extractCommand(a *cliapp.App) *cobra.Command {
 		Long: `Remove proxies from the pool for your exclusive use, and print them with
 their credentials. This cannot be undone. --key makes retries safe: the same key returns
 the same result for 24 hours. Without --key, a key is generated and included in errors.
+If no proxy is free, the command waits up to --timeout (30s) for gateways to release some.
 
   dona pool extract --upstream acme --count 2 --min-remaining 10m`,
 		Args: cliapp.Args(),
@@ -253,7 +295,8 @@ the same result for 24 hours. Without --key, a key is generated and included in 
 				request.IdempotencyKey = "dona-" + rand.Text()
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-				reply, err := cliapp.Call(c, "extraction", c.Pool.Extract, request)
+				c.SetDefaultTimeout(cmd, 30*time.Second)
+				reply, err := extract(c, request)
 				if err != nil {
 					return withRetryHint(err, request.IdempotencyKey)
 				}
@@ -270,6 +313,26 @@ the same result for 24 hours. Without --key, a key is generated and included in 
 	fl.StringArrayVar(&labels, "label", nil, "filter by NAME=VALUE; may be repeated")
 	fl.StringVar(&request.IdempotencyKey, "key", "", "idempotency key; reuse it to retry an extraction")
 	return cmd
+}
+
+// extract retries for up to c.Timeout while the host drains proxies from gateways.
+func extract(c *cliapp.Conn, request *controlplanev1.ExtractRequest) (*controlplanev1.ExtractResponse, error) {
+	assigned := func(w *controlplanev1.WorkerStatus) bool { return w.GetOwnedProxies() > 0 }
+	for deadline, waiting := time.Now().Add(c.Timeout), false; ; waiting = true {
+		reply, err := cliapp.Call(c, "extraction", c.Pool.Extract, request)
+		if !cliapp.HasKind(err, "RESOURCE_EXHAUSTED") || !strings.Contains(err.Error(), "being drained") || time.Now().After(deadline) {
+			return reply, err
+		}
+		if !waiting {
+			workers, _ := cliapp.Call(c, "workers", c.Pool.ListWorkers, &controlplanev1.ListWorkersRequest{})
+			if !slices.ContainsFunc(workers.GetWorkers(), assigned) {
+				return nil, err // there is nothing to drain
+			}
+		}
+		if err := delay.Sleep(c.Ctx, 500*time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // withRetryHint adds the idempotency key to an error that leaves the outcome unknown.
@@ -298,10 +361,14 @@ func updateCommands(a *cliapp.App) (commands []*cobra.Command) {
 		commands = append(commands, &cobra.Command{
 			Use:   u.verb + " PROXY",
 			Short: u.short,
-			Long:  u.short + ".\nPROXY is an ID from \"dona pool proxies\". Requests in flight are not interrupted.",
-			Args:  cliapp.Args("PROXY"),
+			Long:  u.short + ".\nPROXY is an ID or an address from \"dona pool proxies\". Requests in flight are not interrupted.",
+			Args:  proxyArg,
 			RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-				request := &controlplanev1.UpdateProxyRequest{ProxyId: args[0], Action: u.action}
+				id, err := proxyID(c, args[0])
+				if err != nil {
+					return err
+				}
+				request := &controlplanev1.UpdateProxyRequest{ProxyId: id, Action: u.action}
 				return cliapp.CallAndPrint(c, u.verb, c.Pool.UpdateProxy, request, func(*controlplanev1.ProxyStatus) []string {
 					return []string{"proxy " + args[0] + " is " + u.done}
 				})

@@ -20,7 +20,7 @@ func serveCommand(a *cliapp.App) *cobra.Command {
 		Long: `Run a health-checked rotating proxy from a list file or an HTTP(S) URL. The list may contain
 credentials and is reloaded while the proxy runs.
 
-  dona pool serve proxies.txt --ban-status 429
+  dona pool serve proxies.txt --check-url https://example.com/
   curl -x 127.0.0.1:3128 https://example.com/
 
 The command runs dona-host and proxy-gateway, from its own directory or PATH, with mTLS and
@@ -58,23 +58,37 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 	fl.StringVar(&o.AdminListen, "admin-listen", "", "address for /healthz, /readyz and /metrics")
 	fl.StringVar(&o.Auth, "auth", "", "USER:PASSWORD that clients must send")
 	fl.BoolVar(&o.Anonymous, "allow-anonymous", false, "accept clients from other machines without --auth")
-	fl.BoolVar(&o.AllowPrivate, "allow-private", false, "allow loopback proxies, and loopback and private targets")
 	fl.StringArrayVar(&o.Ports, "allow-ports", nil, "target ports and ranges, such as 443,8000-8100 (default all)")
 	fl.BoolVar(&o.Sessions, "sessions", false, "keep each username of the form USER-session-ID on one proxy")
 	fl.StringVar(&o.AccessLog, "access-log", "", "access log file, or - for stdout")
-	fl.StringArrayVar(&o.BanStatuses, "ban-status", nil, "response statuses that suspend a proxy, such as 429,403")
+	fl.StringArrayVar(&o.BanStatuses, "ban-status", nil, "statuses of plain HTTP responses that suspend a proxy, such as 429,403; HTTPS responses are not visible")
 	fl.DurationVar(&o.BanDuration, "ban-duration", 0, "how long a banned proxy is suspended (default: the ejection backoff)")
-	fl.DurationVar(&o.ProxyTimeout, "proxy-timeout", 0, "timeout for each of dial, handshake and response headers (default: the gateway's)")
 	fl.Uint32Var(&o.Capacity, "capacity", 64, "concurrent requests per proxy")
+	fl.DurationVar(&o.Interval, "interval", 0, "list reload interval (default 10s for a file, 5m for a URL)")
+	fl.DurationVar(&o.CheckInterval, "check-interval", 0, "health check interval (default 30s)")
+	fl.IntVar(&o.Retries, "retries", poolserve.DefaultRetries, "other proxies to try after a failed attempt, 0 to 10")
+	fl.StringVar(&o.Strategy, "strategy", "", "load-balancing strategy, such as random, least-connections or peak-ewma (default round-robin)")
+	fl.StringVar(&o.StrategyConfig, "strategy-config", "", "strategy settings as YAML or JSON, such as '{source: target_host}'")
+	fl.DurationVar(&o.RotateEvery, "rotate-every", 0, "keep each client or session on one proxy for this long (default: rotate with each request)")
+	fl.BoolVar(&o.NoReuse, "no-reuse", false, "open a new connection to the proxy for each request, for endpoints that rotate their exit per connection")
+	fl.BoolVar(&printConfig, "print-config", false, "print the equivalent production configuration as a shell script and exit")
+	listFlags(cmd, &o)
+	return cmd
+}
+
+// listFlags defines the flags that dona pool serve and dona pool check share.
+func listFlags(cmd *cobra.Command, o *poolserve.Options) {
+	fl := cmd.Flags()
+	fl.BoolVar(&o.AllowPrivate, "allow-private", false, "allow loopback proxies, and loopback and private targets")
+	fl.DurationVar(&o.ProxyTimeout, "proxy-timeout", 0, "timeout for each of dial, handshake and response headers, also in checks (default: the gateway's)")
 	fl.StringVar(&o.Protocol, "protocol", "http", "protocol to try first for proxies listed without a scheme: http, https, socks5, socks4 or socks4a")
 	fl.StringVar(&o.ProxyAuth, "proxy-auth", "", "USER:PASSWORD for proxies listed without credentials")
 	fl.StringVar(&o.Template, "template", "", "field order of an ambiguous list, such as user:pass:host:port")
 	fl.StringArrayVar(&o.Headers, "header", nil, "'NAME: VALUE' to send with requests for the list; may be repeated")
 	fl.StringVar(&o.Source, "source", "", "other source settings as YAML, such as '{items: data.list, mode: accumulate}'")
-	fl.DurationVar(&o.Interval, "interval", 0, "list reload interval (default 10s for a file, 5m for a URL)")
-	fl.DurationVar(&o.CheckInterval, "check-interval", 0, "health check interval (default 30s)")
 	fl.StringVar(&o.CheckTarget, "check-target", "", "HOST:PORT for handshake checks, if your proxies deny unknown targets")
-	fl.StringVar(&o.CheckURL, "check-url", "", "URL to fetch through each proxy as an additional check")
-	fl.BoolVar(&printConfig, "print-config", false, "print the equivalent production configuration as a shell script and exit")
-	return cmd
+	fl.StringVar(&o.CheckURL, "check-url", "", "URL that a proxy must fetch successfully before it is used")
+	fl.StringVar(&o.CheckBody, "check-body", "", "text that the response from --check-url must contain")
+	fl.IntVar(&o.Concurrency, "concurrency", 512, "concurrent checks, 1 to 512")
+	fl.StringVar(&o.ProxyCA, "proxy-ca", "", "PEM file with the CA of HTTPS proxies (default: the system's)")
 }

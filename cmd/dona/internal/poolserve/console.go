@@ -52,6 +52,12 @@ func (c *console) hostLine(line string) {
 		c.endpoints.Host = fmt.Sprint(entry["grpc"])
 	case entry["@message"] == "proxy state changed":
 		c.stateChange(strings.TrimSuffix(fmt.Sprintf("%v (%v) is %v: %v", entry["address"], entry["proxy"], entry["to"], cmp.Or[any](entry["reason"], "")), ": "))
+	case entry["@message"] == "proxy exclusions changed":
+		c.stateChange(fmt.Sprintf("%v (%v) is %v", entry["address"], entry["proxy"], entry["reason"]))
+	case entry["@message"] == "health check alarm raised":
+		c.out.Progress(fmt.Sprintf("warning: checks of %v: %v", entry["scope"], entry["alarm"]))
+	case entry["@message"] == "health check alarm cleared":
+		c.out.Progress(fmt.Sprintf("checks of %v have recovered", entry["scope"]))
 	case entry["@level"] == "error":
 		c.out.Progress("host: " + line)
 	}

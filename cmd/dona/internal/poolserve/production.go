@@ -18,6 +18,10 @@ const productionScript = `#!/bin/sh
 # then move the three background commands to your process supervisor.
 set -e
 umask 077
+if [ -e host ]; then
+  echo "this directory is already set up; start the three background commands of $0, or use an empty directory" >&2
+  exit 1
+fi
 %s
 cat >pool.yaml <<'EOF'
 %sEOF
@@ -25,7 +29,7 @@ cat >pool.yaml <<'EOF'
 cat >gateway.yaml <<'EOF'
 %sEOF
 
-trap 'kill $gateway $agent $host; wait' EXIT
+trap 'kill $gateway $agent $host 2>/dev/null || true; wait' EXIT
 trap exit INT TERM
 dona-host init host
 dona-host --config host/dona.yaml%s & host=$!

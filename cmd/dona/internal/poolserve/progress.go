@@ -34,8 +34,11 @@ func (p *progress) update(ctx context.Context) error {
 	if len(u.ByState) == 0 {
 		return nil
 	}
-	available := u.ByState["AVAILABLE"]
-	p.show(&p.counts, fmt.Sprintf("proxies: %d available, %d failing, %d being checked", available, u.ByState["SUSPECT"]+u.ByState["UNHEALTHY"], u.ByState["NEW"]))
+	available, excluded := u.ByState["AVAILABLE"]-u.Excluded[routingName], ""
+	if n := u.Excluded[routingName]; n > 0 {
+		excluded = fmt.Sprintf(", %d excluded by --check-url", n)
+	}
+	p.show(&p.counts, fmt.Sprintf("proxies: %d available, %d failing, %d being checked%s", available, u.ByState["SUSPECT"]+u.ByState["UNHEALTHY"], u.ByState["NEW"], excluded))
 	switch {
 	case p.ready:
 	case available > u.UnownedAvailable && p.console.addresses().Listen != "":
@@ -52,11 +55,26 @@ func (p *progress) explain(ctx context.Context) {
 	page, _ := p.pool.ListProxies(ctx, &controlplanev1.ListProxiesRequest{})
 	for _, s := range page.GetProxies() {
 		if s.LastError != "" {
-			p.console.print(fmt.Sprintf("no proxy has passed a check yet; %s port %d: %s (see --protocol, --proxy-auth and --check-target)", s.Proxy.GetHost(), s.Proxy.GetPort(), s.LastError))
+			p.console.print(fmt.Sprintf("no proxy has passed a check yet; %s port %d: %s%s", s.Proxy.GetHost(), s.Proxy.GetPort(), s.LastError, checkHint(s.LastError)))
 			p.explained = true
 			return
 		}
 	}
+}
+
+// checkHint names the flags that can help with a failed check, by its error class.
+func checkHint(failure string) string {
+	_, class, _ := strings.Cut(failure, "(")
+	class, _, _ = strings.Cut(class, ")")
+	return map[string]string{
+		"timeout":       "; for slow proxies, raise --proxy-timeout",
+		"proxy auth":    "; check the credentials in the list, or use --proxy-auth",
+		"proxy status":  "; if the proxy denies this tunnel, use --check-target or --check-url",
+		"tls":           "; if an HTTPS proxy has a private CA, use --proxy-ca",
+		"protocol":      "; check the proxy's scheme and port",
+		"target status": "; check --check-url and --check-body",
+		"policy":        "; for loopback addresses, use --allow-private",
+	}[class]
 }
 
 func (p *progress) show(last *[]string, lines ...string) {

@@ -1,9 +1,12 @@
-// Package poolserve implements dona pool serve: it derives a pool and a gateway
-// configuration from flags, and either prints them or runs a host and a gateway with them.
+// Package poolserve implements dona pool serve and dona pool check. It derives a pool and a
+// gateway configuration from flags, and prints them, runs a host and a gateway with them, or
+// checks the pool's list once.
 package poolserve
 
 import (
+	"bytes"
 	"cmp"
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -29,6 +32,7 @@ type Options struct {
 	List, Protocol, Template, Source, ProxyAuth string
 	Headers                                     []string
 	Interval                                    time.Duration
+	Piped                                       []byte // the content of List, if it cannot be read again
 
 	Listen, SOCKSListen, AdminListen, Auth, AccessLog string
 	Anonymous, AllowPrivate, Sessions                 bool
@@ -36,9 +40,23 @@ type Options struct {
 	BanDuration, ProxyTimeout                         time.Duration
 	Capacity                                          uint32
 
-	CheckTarget, CheckURL string
-	CheckInterval         time.Duration
+	Strategy, StrategyConfig, ProxyCA string
+	Retries                           int
+	RotateEvery                       time.Duration
+	NoReuse                           bool
+
+	CheckTarget, CheckURL, CheckBody string
+	CheckInterval                    time.Duration
+	Concurrency                      int
 }
+
+// DefaultRetries is the gateway's default.
+const DefaultRetries = 2
+
+const (
+	upstreamName, routingName = "list", "all"
+	maxConcurrency            = 512 // that a host runs for one upstream
+)
 
 // Setup is a validated configuration.
 type Setup struct {
@@ -46,6 +64,13 @@ type Setup struct {
 	hostArgs, gatewayArgs []string
 	secrets               []hostSecret
 	clientPassword        string
+
+	// For a check without a host.
+	config       *poolconfig.Config
+	listDir      string
+	piped        piped
+	proxyLogin   secret.Credential
+	checkTimeout time.Duration
 }
 
 // hostSecret is passed to the host in its environment.
@@ -61,7 +86,7 @@ const (
 
 // New validates the options. Its errors name the flag and never contain a secret.
 func New(o Options) (*Setup, error) {
-	s := &Setup{}
+	s := &Setup{piped: o.Piped}
 	if err := s.configureGateway(o); err != nil {
 		return nil, err
 	}
@@ -76,30 +101,39 @@ func (s *Setup) configurePool(o Options) error {
 	if len(o.Ports) == 0 {
 		o.Ports = []string{"1-65535"}
 	}
-	probe := mapping{}
-	upstream := mapping{"name": "list", "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": mapping{"probeConfig": probe, "maxInFlight": 128}}
-	routing := mapping{
-		"name": "all", "upstreams": []mapping{{"name": "list"}}, "onUnavailable": "wait",
+	probe, err := s.probe(o)
+	if err != nil {
+		return err
+	}
+	upstream := mapping{"name": upstreamName, "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": mapping{"probeConfig": probe, "maxInFlight": o.Concurrency}}
+	routing := withoutZeros(mapping{
+		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy,
 		"targetPolicy": mapping{"allowPrivate": o.AllowPrivate, "allowPorts": items(o.Ports)},
+	})
+	if o.StrategyConfig != "" {
+		if routing["strategyConfig"], err = yamlMapping("--strategy-config", o.StrategyConfig, "{choices: 3}"); err != nil {
+			return err
+		}
+	}
+	if o.RotateEvery != 0 {
+		routing["stickiness"] = mapping{"mode": "failover", "ttl": o.RotateEvery}
+	}
+	if o.NoReuse {
+		upstream["labels"] = mapping{"dodona.reuse": "false"}
 	}
 	if o.AllowPrivate {
 		upstream["allowAddresses"], probe["allow"] = []string{"loopback"}, []string{"loopback"}
 	}
 	if o.ProxyAuth != "" {
-		c, err := login("--proxy-auth", o.ProxyAuth)
-		if err != nil {
+		if s.proxyLogin, err = login("--proxy-auth", o.ProxyAuth); err != nil {
 			return err
 		}
-		upstream["secretRef"] = s.addSecret(c.Username()+":"+c.Password(), "USER:PASSWORD for the proxies")
-	}
-	if o.CheckTarget != "" {
-		if _, _, err := net.SplitHostPort(o.CheckTarget); err != nil || strings.Contains(o.CheckTarget, "/") {
-			return errors.New("--check-target must be HOST:PORT; use --check-url for a URL")
-		}
-		probe["basic_target"] = o.CheckTarget
+		upstream["secretRef"] = s.addSecret(s.proxyLogin.Username()+":"+s.proxyLogin.Password(), "USER:PASSWORD for the proxies")
 	}
 	if o.CheckURL != "" {
-		routing["check"] = mapping{"targets": []mapping{{"url": o.CheckURL, "interval": cmp.Or(o.CheckInterval, 30*time.Second)}}}
+		routing["check"] = mapping{"targets": []mapping{withoutZeros(mapping{"url": o.CheckURL, "expectBody": o.CheckBody, "interval": cmp.Or(o.CheckInterval, 30*time.Second)})}}
+	} else if o.CheckBody != "" {
+		return errors.New("--check-body requires --check-url")
 	}
 	if o.CheckInterval != 0 {
 		if o.CheckInterval < time.Second {
@@ -116,12 +150,42 @@ func (s *Setup) configurePool(o Options) error {
 	if err != nil {
 		return err
 	}
-	config, err := poolconfig.Parse("pool.yaml", string(text))
-	if err != nil {
+	if s.config, err = poolconfig.Parse("pool.yaml", string(text)); err != nil {
 		return flagError(err)
 	}
-	s.pool = config.Render()
+	s.pool = s.config.Render()
 	return nil
+}
+
+// probe returns the settings of the health check, and gives it the gateway's timeouts.
+func (s *Setup) probe(o Options) (mapping, error) {
+	if o.Concurrency < 1 || o.Concurrency > maxConcurrency {
+		return nil, fmt.Errorf("--concurrency must be between 1 and %d, got %d", maxConcurrency, o.Concurrency)
+	}
+	probe := mapping{}
+	if o.CheckTarget != "" {
+		if _, _, err := net.SplitHostPort(o.CheckTarget); err != nil || strings.Contains(o.CheckTarget, "/") {
+			return nil, errors.New("--check-target must be HOST:PORT; use --check-url for a URL")
+		}
+		probe["basic_target"] = o.CheckTarget
+	}
+	if o.ProxyCA != "" {
+		ca, err := textfile.Read(o.ProxyCA)
+		if err != nil {
+			return nil, fmt.Errorf("--proxy-ca: %w", err)
+		}
+		if !x509.NewCertPool().AppendCertsFromPEM(ca) || bytes.Contains(ca, []byte("PRIVATE KEY")) {
+			return nil, errors.New("--proxy-ca must contain PEM certificates and no private key")
+		}
+		probe["proxy_tls"] = mapping{"ca": string(ca)}
+	}
+	stage := 5 * time.Second // the host's default; a check has three stages
+	if o.ProxyTimeout > 0 {
+		stage = min(max(o.ProxyTimeout, 10*time.Millisecond), time.Minute)
+		probe["proxy_timeout_ms"], s.hostArgs = stage.Milliseconds(), append(s.hostArgs, "--check-timeout", stage.String())
+	}
+	s.checkTimeout = min(3*stage, time.Minute)
+	return probe, nil
 }
 
 // flagError restates a problem in the generated document in terms of its flag.
@@ -135,7 +199,8 @@ func flagError(err error) error {
 	for prefix, flag := range map[string]string{
 		"protocol": "--protocol", "capacityPerProxy": "--capacity", "source.url": "LIST", "source.path": "LIST",
 		"source.interval": "--interval", "source.template": "--template", "source.headers": "--header",
-		"ban.statuses": "--ban-status", "ban.duration": "--ban-duration", "targetPolicy": "--allow-ports", "check.targets": "--check-url",
+		"ban.statuses": "--ban-status", "ban.duration": "--ban-duration", "targetPolicy": "--allow-ports", "check.targets[0].url": "--check-url",
+		"check.targets[0].expectBody": "--check-body", "check.targets[0].interval": "--check-interval", "strategy": "--strategy", "stickiness": "--rotate-every",
 	} {
 		if strings.HasPrefix(key, prefix) {
 			return fmt.Errorf("%s %s", flag, p.Text)
@@ -157,7 +222,9 @@ func (s *Setup) source(o Options) (mapping, error) {
 		}
 		headers[name] = s.addSecret(strings.TrimSpace(value), "the value of the "+name+" header")
 	}
-	if strings.Contains(o.List, "://") {
+	if o.Piped != nil {
+		source["type"], source["url"] = "http", "https://list.invalid/" // see piped
+	} else if strings.Contains(o.List, "://") {
 		u, err := url.Parse(o.List)
 		if err != nil {
 			return nil, errors.New("LIST is not a valid URL")
@@ -174,19 +241,27 @@ func (s *Setup) source(o Options) (mapping, error) {
 			return nil, err
 		}
 		source["type"], source["path"], source["interval"] = "file", filepath.Base(path), cmp.Or(o.Interval, 10*time.Second)
-		s.hostArgs = append(s.hostArgs, "--pool-lists-dir", filepath.Dir(path))
+		s.listDir = filepath.Dir(path)
+		s.hostArgs = append(s.hostArgs, "--pool-lists-dir", s.listDir)
 	}
 	if len(headers) > 0 {
 		source["headers"] = headers
 	}
 	if o.Source != "" {
-		var extra mapping
-		if err := strict.Read("--source", []byte(o.Source), func(v strict.Value) { extra, _ = v.Any().(mapping) }); err != nil || extra == nil {
-			return nil, cmp.Or(err, errors.New("--source must be a YAML mapping, such as '{items: data.list}'"))
+		extra, err := yamlMapping("--source", o.Source, "{items: data.list}")
+		if err != nil {
+			return nil, err
 		}
 		maps.Copy(source, extra)
 	}
 	return source, nil
+}
+
+func yamlMapping(flag, text, example string) (m mapping, err error) {
+	if err := strict.Read(flag, []byte(text), func(v strict.Value) { m, _ = v.Any().(mapping) }); err != nil || m == nil {
+		return nil, cmp.Or(err, fmt.Errorf("%s must be a YAML mapping, such as '%s'", flag, example))
+	}
+	return m, nil
 }
 
 // listPath resolves a symbolic link only if it leaves its directory, which the host does not
@@ -234,8 +309,20 @@ func (s *Setup) configureGateway(o Options) (err error) {
 		}
 		gateway["clients"] = []mapping{{"name": c.Username(), "passwordFile": passwordFile}}
 	}
+	upstreams := mapping{}
 	if o.AllowPrivate {
-		gateway["upstreams"] = mapping{"allow": []string{"loopback"}}
+		gateway["upstreams"], upstreams["allow"] = upstreams, []string{"loopback"}
+	}
+	if o.ProxyCA != "" {
+		gateway["upstreams"] = upstreams
+		if upstreams["ca"], err = filepath.Abs(o.ProxyCA); err != nil {
+			return err
+		}
+	}
+	if o.Retries < 0 || o.Retries > 10 {
+		return fmt.Errorf("--retries must be between 0 and 10, got %d", o.Retries)
+	} else if o.Retries != DefaultRetries {
+		gateway["retries"] = o.Retries
 	}
 	if d := o.ProxyTimeout; d < 0 {
 		return errors.New("--proxy-timeout must be positive")

@@ -1,0 +1,172 @@
+package poolserve
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/dodona-project/dodona/builtin/probe/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/pool/proxylist"
+	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/host/pool/source"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// Working is a proxy that passed its check.
+type Working struct {
+	URL       string `json:"url"` // with the credentials from the list
+	Protocol  string `json:"protocol"`
+	Host      string `json:"host"`
+	Port      uint16 `json:"port"`
+	LatencyMs int64  `json:"latency_ms"`
+}
+
+// checked is the result for one proxy.
+type checked struct {
+	proxylist.Entry
+	reply   *pluginv1.CheckReply
+	latency time.Duration
+}
+
+// piped serves a list that can be read only once, so that its credentials stay off the disk.
+type piped []byte
+
+func (p piped) RoundTrip(*http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(p))}, nil
+}
+
+// ReadList reads the list once, as a host does.
+func (s *Setup) ReadList(ctx context.Context, progress func(string)) ([]proxylist.Entry, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	o := source.Options{
+		Dir: s.listDir, Secrets: s.resolver(),
+		Report:  func(st source.Status) { cancel(errors.New(withFlagHint(st.Problem))) },
+		Changed: func(string, *source.List) { cancel(nil) },
+	}
+	if s.piped != nil {
+		o.Client = &http.Client{Transport: s.piped}
+	}
+	keeper := source.NewKeeper(o)
+	keeper.Keep(s.config)
+	keeper.Run(ctx)
+	list := keeper.List(upstreamName)
+	if list == nil {
+		return nil, context.Cause(ctx)
+	}
+	status := &controlplanev1.SourceStatus{ReadAt: timestamppb.Now(), Layout: list.Layout, Accepted: uint32(len(list.Entries)), Rejected: uint32(len(list.Rejected) + list.Dropped)}
+	for _, r := range list.Rejected {
+		status.RejectedLines = append(status.RejectedLines, r.String())
+	}
+	for _, line := range render.Source(&controlplanev1.UpstreamAvailability{Upstream: upstreamName, Source: status}) {
+		progress(withFlagHint(line))
+	}
+	return list.Entries, nil
+}
+
+func (s *Setup) resolver() *secret.Resolver {
+	return secret.NewResolver("", func(name string) (string, bool) {
+		if i := slices.IndexFunc(s.secrets, func(v hostSecret) bool { return v.variable == name }); i >= 0 {
+			return s.secrets[i].value, true
+		}
+		return os.LookupEnv(name)
+	})
+}
+
+// Check runs the check that would admit each proxy to a served pool, and calls found for
+// those that pass. It stops early if ctx ends or found fails.
+func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress func(string), found func(Working) error) error {
+	run, err := s.checker()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results, tick := make(chan checked, len(entries)), time.NewTicker(time.Second)
+	defer tick.Stop()
+	failures, working := map[string][]checked{}, 0
+	for started, done := 0, 0; done < len(entries); {
+		for ; started < len(entries) && started-done < int(s.config.Upstreams[0].Check.MaxInFlight); started++ {
+			go func(e proxylist.Entry) { results <- run(ctx, e) }(entries[started])
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+			progress(fmt.Sprintf("checked %d of %d, %d working", done, len(entries), working))
+		case c := <-results:
+			if done++; c.reply.Result != controlplanev1.HealthObservation_RESULT_SUCCESS {
+				failures[c.cause()] = append(failures[c.cause()], c)
+				continue
+			}
+			working++
+			if err := found(c.working()); err != nil {
+				return err
+			}
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(failures)) {
+		first := failures[cause][0]
+		progress(fmt.Sprintf("%d failed (%s), such as %s: %s%s", len(failures[cause]), cause, first.Address(), first.reply.Detail, checkHint("("+cause+")")))
+	}
+	progress(fmt.Sprintf("%d of %d proxies passed", working, len(entries)))
+	return nil
+}
+
+// checker returns a function that runs the host's probe with the pool's settings.
+func (s *Setup) checker() (func(context.Context, proxylist.Entry) checked, error) {
+	u := s.config.Upstreams[0]
+	var config proxy.Config
+	text, err := json.Marshal(u.Check.ProbeConfig)
+	if err := cmp.Or(err, json.Unmarshal(text, &config), config.Check()); err != nil {
+		return nil, err
+	}
+	level, checkURL := controlplanev1.CheckLevel_CHECK_LEVEL_BASIC, ""
+	for _, t := range s.config.Routings[0].Targets {
+		level, checkURL, config.ExpectBody = controlplanev1.CheckLevel_CHECK_LEVEL_TARGET, t.URL, t.ExpectBody
+	}
+	return func(ctx context.Context, e proxylist.Entry) checked {
+		ctx, cancel := context.WithTimeout(ctx, s.checkTimeout)
+		defer cancel()
+		login, began := cmp.Or(e.Credential, s.proxyLogin), time.Now()
+		reply := proxy.Probe{}.CheckWith(ctx, config, &pluginv1.CheckRequest{
+			Level: level, Url: checkURL, Timeout: durationpb.New(s.checkTimeout),
+			Proxy:      &controlplanev1.Proxy{Protocol: e.Protocol, ProtocolHint: !e.Scheme, Host: e.Host, Port: uint32(e.Port)},
+			Credential: &controlplanev1.Credential{Username: login.Username(), Password: login.Password()},
+		})
+		if login.Password() != "" { // a proxy may echo it
+			reply.Detail = strings.ReplaceAll(reply.Detail, login.Password(), "***")
+		}
+		return checked{e, reply, time.Since(began)}
+	}, nil
+}
+
+// cause spells the error class as a host does.
+func (c checked) cause() string {
+	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(c.reply.ErrorClass.String(), "ERROR_CLASS_"), "_", " "))
+}
+
+func (c checked) working() Working {
+	protocol := strings.ToLower(strings.TrimPrefix(cmp.Or(c.reply.Protocol, c.Protocol).String(), "PROTOCOL_"))
+	u := url.URL{Scheme: protocol, Host: c.Address()}
+	if c.Credential.Username() != "" {
+		u.User = url.UserPassword(c.Credential.Username(), c.Credential.Password())
+	}
+	return Working{u.String(), protocol, c.Host, c.Port, c.latency.Milliseconds()}
+}
