@@ -15,8 +15,8 @@ type routes struct{ worker *worker.Worker }
 func (r routes) Route(q *worker.Request) (*worker.Routing, bool) { return r.worker.Route(q) }
 
 // Pick implements forward.Routes.
-func (r routes) Pick(routing *worker.Routing, q *worker.Request, tried []string) (forward.Lease, bool) {
-	l, err := r.worker.Pick(routing, routing.Key(q), tried)
+func (r routes) Pick(routing *worker.Routing, q *worker.Request, tried []string, accept func(string) bool) (forward.Lease, bool) {
+	l, err := r.worker.PickIf(routing, routing.Key(q), tried, accept)
 	if err != nil {
 		return nil, errors.Is(err, worker.ErrFull)
 	}
@@ -51,3 +51,4 @@ type lease struct{ worker.Lease }
 func (l *lease) ProxyID() string           { return l.Proxy.ID }
 func (l *lease) CredentialVersion() uint32 { return l.Proxy.CredentialVersion }
 func (l *lease) Via() upstream.Proxy       { return l.Proxy.Via }
+func (l *lease) Reusable() bool            { return l.Proxy.Labels["dodona.reuse"] != "false" }

@@ -135,14 +135,20 @@ func (p *Proxy) admit(now int64) admission {
 // the result of [Routing.Key], and tried lists the IDs of proxies to skip. It does not block or
 // allocate. The error is [ErrNoView], [ErrNoProxy] or [ErrFull].
 func (w *Worker) Pick(r *Routing, key uint64, tried []string) (Lease, error) {
+	return w.PickIf(r, key, tried, nil)
+}
+
+// PickIf is like [Worker.Pick] among the proxies whose IDs accept returns true for; nil accepts
+// all. Its cost grows with the share of rejected proxies, and it may allocate.
+func (w *Worker) PickIf(r *Routing, key uint64, tried []string, accept func(id string) bool) (Lease, error) {
 	for {
 		v, r, now, err := w.current(r)
 		if err != nil {
 			return Lease{}, err
 		}
-		p, got := r.healthy.choose(now, key, tried)
+		p, got := r.healthy.chooseIf(now, key, tried, accept)
 		if got == refused {
-			p, got = r.suspect.choose(now, key, tried)
+			p, got = r.suspect.chooseIf(now, key, tried, accept)
 		}
 		if l, sure, err := w.take(v, r, p, got); sure {
 			return l, err
@@ -225,6 +231,34 @@ func (c *contention) enter(now int64) bool {
 	}
 	c.until.Store(now + int64(time.Millisecond))
 	return false
+}
+
+// chooseIf repeats the plan's choice until it is accepted. If that fails, as when a whole
+// priority is rejected, it applies the plan to the accepted proxies alone.
+func (t *tier) chooseIf(now int64, key uint64, tried []string, accept func(string) bool) (*Proxy, admission) {
+	if accept == nil {
+		return t.choose(now, key, tried)
+	}
+	for n := range uint64(len(t.proxies)) {
+		i, load := t.pickers[0].Choose(key*(2*n+1), tried) // a key always yields the same sequence
+		if load == nil {
+			return nil, refused
+		}
+		if p := t.proxies[i]; accept(p.ID) && p.admit(now) == admitted {
+			return p, admitted
+		}
+	}
+	subset := &tier{}
+	for _, p := range t.proxies {
+		if accept(p.ID) {
+			subset.proxies = append(subset.proxies, p)
+		}
+	}
+	if len(subset.proxies) == 0 || subset.build(t.plan, t.subset.Load()) != nil {
+		return nil, refused
+	}
+	t.subset.Store(subset)
+	return subset.choose(now, key, tried)
 }
 
 // choose reserves a place on one of a tier's proxies. When there is none it says full if

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -73,6 +74,7 @@ type Proxy struct {
 
 // Routing is a rule that matches requests and determines how proxies are selected for them.
 type Routing struct {
+	Denied   int      // how many of its proxies are excluded by its TARGET checks
 	IPv4Only []string // IDs of its SOCKS4 proxies; skip them for IPv6 targets
 
 	Name          string
@@ -103,7 +105,8 @@ type tier struct {
 	ordered bool           // a scan begins with the first
 
 	plan       *donav1.Plan
-	contention *contention // nil with a single picker
+	contention *contention           // nil with a single picker
+	subset     *atomic.Pointer[tier] // the last one that chooseIf built
 }
 
 // ProxyIDs lists the proxies that the routing can pick, including suspect ones.
@@ -287,7 +290,11 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	}
 	for _, proxy := range proxies {
 		if !slices.ContainsFunc(m.GetUpstreams(), func(u *controlplanev1.UpstreamRef) bool { return u.GetName() == proxy.Upstream }) ||
-			slices.Contains(proxy.denied, r.Name) || !hasShare(p, proxy) {
+			!hasShare(p, proxy) {
+			continue
+		}
+		if slices.Contains(proxy.denied, r.Name) {
+			r.Denied++
 			continue
 		}
 		if proxy.Via.SOCKS4() {
@@ -358,7 +365,8 @@ func (t *tier) build(p *donav1.Plan, old *tier) error {
 	same := func(a, b *Proxy) bool {
 		return a.slot == b.slot && a.Upstream == b.Upstream && a.capacity == b.capacity
 	}
-	if t.plan = p; slices.EqualFunc(t.proxies, old.proxies, same) && proto.Equal(p, old.plan) {
+	t.plan, t.subset = p, new(atomic.Pointer[tier])
+	if old != nil && slices.EqualFunc(t.proxies, old.proxies, same) && proto.Equal(p, old.plan) {
 		t.pickers, t.contention = old.pickers, old.contention
 		return nil
 	}

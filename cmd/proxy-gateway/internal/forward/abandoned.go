@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"cmp"
 	"errors"
 	"os"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
 // Clients often have shorter timeouts than the gateway. Unless the attempts that they
@@ -19,7 +17,7 @@ const abandonCheckInterval = time.Second
 
 // openAbandoned records a dial or handshake whose client disconnected after waiting.
 func (c *client) openAbandoned(w *way, stage controlplanev1.Outcome_Stage) {
-	if time.Since(w.began) >= cmp.Or(c.s.Dialer.HandshakeTimeout, upstream.DefaultHandshakeTimeout)/10 {
+	if time.Since(w.began) >= c.s.patience()/2 {
 		c.fail(w, outlier.Unknown, stage, controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, 0)
 	}
 }
@@ -37,6 +35,9 @@ func (c *client) readFirstResponse(w *way, r *wire.Reader) error {
 			return nil
 		}
 		if left -= abandonCheckInterval; left <= 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+		if w.hurried && c.replayable && time.Since(w.began) >= c.patience() && c.reserveRetry(w) {
 			return err
 		}
 		waiting := !c.closedForWriting()

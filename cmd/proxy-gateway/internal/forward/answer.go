@@ -35,14 +35,17 @@ const proxyName = "proxy-gateway"
 
 func (r *refusal) append(to []byte, proxyID string, body bool, last bool) []byte {
 	to = append(strconv.AppendInt(append(to, "HTTP/1.1 "...), int64(r.status), 10), ' ')
-	to = append(append(to, http.StatusText(r.status)...), "\r\nProxy-Status: "+proxyName+"; error="...)
-	to = append(append(to, r.token...), "; details="...)
+	to = append(append(to, http.StatusText(r.status)...), "\r\nProxy-Status: "+proxyName...)
+	if r.token != "" {
+		to = append(append(to, "; error="...), r.token...)
+	}
+	to = append(to, "; details="...)
 	to = append(appendQuoted(to, r.why), "\r\n"...)
 	to = wire.AppendProxyID(to, proxyID)
 	switch r.status {
 	case http.StatusProxyAuthRequired:
 		to = append(to, "Proxy-Authenticate: Basic realm=\"proxy-gateway\", charset=\"UTF-8\"\r\n"...)
-	case http.StatusServiceUnavailable:
+	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
 		to = append(strconv.AppendInt(append(to, "Retry-After: "...), retryAfter, 10), "\r\n"...)
 	}
 	if last {

@@ -27,7 +27,11 @@ type attempts struct {
 	tried    []string // proxies that failed
 	failures []outlier.Failure
 	trial    outlier.Trial
-	last     *refusal // the response if no further attempt succeeds
+	advice   outlier.Advice
+	banned   map[string]time.Time // by this client, until when; read-only
+	picky    bool                 // the current pick accepts only preferred proxies
+	next     Lease                // reserved for the next attempt
+	last     *refusal             // the response if no further attempt succeeds
 
 	abandoned bool // the client gave up, and the current attempt has been reported
 }
@@ -39,7 +43,11 @@ const (
 	noneHealthy shortage = iota
 	allFull
 	stickyLost
+	allDenied
 )
+
+// final reports whether waiting for a proxy is pointless.
+func (s shortage) final() bool { return s >= stickyLost }
 
 func (s shortage) refusal() *refusal {
 	switch s {
@@ -47,6 +55,8 @@ func (s shortage) refusal() *refusal {
 		return unavailable("all eligible proxies are at capacity")
 	case stickyLost:
 		return &refusal{status: http.StatusBadGateway, token: "destination_unavailable", why: "this client's sticky proxy is unavailable; the next request will use another proxy"}
+	case allDenied:
+		return &refusal{status: http.StatusServiceUnavailable, token: "destination_unavailable", why: "every proxy is excluded from the routing because it has not passed the routing's URL check"}
 	}
 	return &refusal{status: http.StatusServiceUnavailable, token: "destination_unavailable", why: "this gateway has no healthy proxy for the routing"}
 }
@@ -58,34 +68,12 @@ func (c *client) kind() outlier.Kind {
 	return outlier.Plain
 }
 
-// rotate picks a proxy by the routing's plan, or an ejected one that is due for a trial.
-func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
-	if c.count == 0 && c.trial.ProxyID() == "" {
-		if c.trial = c.s.outliers.Trial(routing, c.kind(), c.replayable || c.q.Connect); c.trial.ProxyID() != "" {
-			if lease, _ := c.s.Routes.PickProxy(routing, c.trial.ProxyID()); lease != nil {
-				return lease, 0
-			}
-		}
-	}
-	avoid := c.s.outliers.Avoid(routing)
-	if len(c.tried) > 0 {
-		avoid = slices.Concat(c.tried, avoid)
-	}
-	if c.ipv6Only || c.q.Target.Addr.Is6() {
-		avoid = slices.Concat(routing.IPv4Only, avoid)
-	}
-	lease, full := c.s.Routes.Pick(routing, &c.query, avoid)
-	if lease == nil && !full && c.count == 0 && len(avoid) > 0 {
-		lease, full = c.s.Routes.Pick(routing, &c.query, nil) // an ejected proxy is better than none
-	}
-	if full {
-		return nil, allFull
-	}
-	return lease, noneHealthy
-}
-
 // retry picks the proxy for another attempt. It returns nil if none is allowed or free.
 func (c *client) retry() Lease {
+	if lease := c.next; lease != nil {
+		c.next = nil
+		return lease
+	}
 	if c.count > c.s.Limits.Retries || c.ctx.Err() != nil {
 		return nil
 	}
@@ -96,6 +84,17 @@ func (c *client) retry() Lease {
 		c.last = why.refusal()
 	}
 	return lease
+}
+
+// reserveRetry reports whether another proxy can take over from w, and reserves it for retry.
+func (c *client) reserveRetry(w *way) bool {
+	c.tried = append(c.tried, w.at.proxyID)
+	c.undoBinding(w, false)
+	c.next = c.retry()
+	if c.tried = c.tried[:len(c.tried)-1]; c.next == nil {
+		c.confirmBinding(w)
+	}
+	return c.next != nil
 }
 
 // connect opens a connection through the lease's proxy or, failing that, through others.
@@ -114,6 +113,8 @@ func (c *client) connect(lease Lease) *way {
 		c.count++
 		c.proxyID = lease.ProxyID()
 		c.addLeased(c.proxyID)
+		w.hurried = c.count <= c.s.Limits.Retries && c.routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_STRICT &&
+			c.s.outliers.Distrusts(&c.advice, c.proxyID, c.kind(), c.count == 1)
 		again := true
 		switch err := c.open(w, true); {
 		case err != nil:
@@ -171,6 +172,9 @@ func (c *client) failingStatus(w *way) (outlier.Cause, bool) {
 	case http.StatusInternalServerError: // tinyproxy's status when it cannot connect
 		failed = c.fromTinyproxy()
 	}
+	if c.p.Status >= http.StatusBadRequest && w.hurried && c.replayable { // it may be the proxy's own error
+		failed = failed || !c.s.outliers.Proven(w.at.proxyID, outlier.Plain)
+	}
 	return outlier.Unknown, failed && w.absolute // inside a tunnel, only the target responds
 }
 
@@ -196,14 +200,31 @@ func (c *client) fail(w *way, cause outlier.Cause, stage controlplanev1.Outcome_
 	o := c.outcome(w, stage, class, status)
 	w.lease.Observe(o.Latency, false)
 	c.tried = append(c.tried, o.ProxyID)
-	c.failures = append(c.failures, outlier.Failure{Outcome: o, Cause: cause, Target: w.to, Version: w.at.version})
+	c.failures = append(c.failures, outlier.Failure{Outcome: o, Cause: cause, Target: c.evidenceTarget(w), Version: w.at.version})
+}
+
+// evidenceTarget identifies the target across proxies, some of which are sent its address.
+func (c *client) evidenceTarget(w *way) target.Target {
+	if len(c.addresses) > 0 {
+		return w.to
+	}
+	return c.q.Target
 }
 
 // settle ends the attempts and reports them. w is the one that succeeded, or nil.
 func (c *client) settle(w *way) {
-	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Failures: c.failures}
-	if w != nil {
-		result.ProxyID, result.Target = w.at.proxyID, w.to
+	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures}
+	var o worker.Outcome
+	if w != nil && w.lease != nil {
+		o = c.outcome(w, headers, 0, c.p.Status)
+		result.ProxyID, result.Version, result.Target = w.at.proxyID, w.at.version, c.evidenceTarget(w)
+		result.Latency, result.Proof = o.Latency, w.proved
+		for i, f := range c.failures { // a retry that did no better shows nothing
+			if f.Cause == outlier.Unknown && (f.Status == o.Status && f.Stage == headers && f.Status >= http.StatusBadRequest ||
+				f.Class == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT && f.Latency <= o.Latency) {
+				c.failures[i].Cause = outlier.Unrelated
+			}
+		}
 	}
 	failures, restored := c.s.outliers.Record(&result)
 	for _, o := range failures {
@@ -220,12 +241,12 @@ func (c *client) settle(w *way) {
 	if len(c.tried) > 0 {
 		c.moveBinding(w)
 	}
-	o := c.outcome(w, headers, 0, c.p.Status)
 	if c.q.Connect {
 		o.Stage, o.Status = upstream.Handshake, 0
+	} else {
+		w.lease.Observe(o.Latency, true)
 	}
-	w.lease.Observe(o.Latency, true)
-	if result.ProxyID == c.trial.ProxyID() {
+	if result.ProxyID == c.trial.ProxyID() && (restored || w.proved) {
 		c.s.Log.Info("proxy restored", "proxy", o.ProxyID, "routing", o.Routing)
 		c.s.wake()
 	}

@@ -24,11 +24,12 @@ type client struct {
 	p    wire.Response
 	ip   string // where the connection comes from
 
-	socks    bool                     // the client speaks SOCKS5
-	excess   bool                     // over the connection limit
-	response wire.Reader              // of the upstream connection in use
-	header   func(name string) string // looks up a header of q
-	firstWay way                      // saves an allocation for requests that need one attempt
+	socks    bool                      // the client speaks SOCKS5
+	excess   bool                      // over the connection limit
+	response wire.Reader               // of the upstream connection in use
+	header   func(name string) string  // looks up a header of q
+	accept   func(proxyID string) bool // accepts, allocated on first use
+	firstWay way                       // saves an allocation for requests that need one attempt
 	attempts
 	summary
 
@@ -170,6 +171,9 @@ func (c *client) request() bool {
 	if c.q.Connect {
 		return c.tunnel()
 	}
+	if c.q.Target.Name == controlHost {
+		return c.answer(c.reportBan())
+	}
 	return c.exchange()
 }
 
@@ -216,6 +220,9 @@ func (c *client) watch(after time.Duration, gone func(fd int) bool, left func())
 // something is opened for it, which may take long. Who has sent a whole request and ended
 // its sending side may still want the answer.
 func (c *client) attend() (stop func()) {
+	if c.handed.Load() {
+		return func() {} // the tunnel reads from the client
+	}
 	need := int64(0) // bytes that have to come
 	switch have := int64(len(c.r.Buffered())); {
 	case c.q.Connect:

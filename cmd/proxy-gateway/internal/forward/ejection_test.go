@@ -187,7 +187,7 @@ func TestEjectionBacksOff(t *testing.T) {
 }
 
 func TestEjectionCap(t *testing.T) {
-	for percent, want := range map[float64]int64{-1: 0, 25: 1, 0: 2, 100: 3} {
+	for percent, want := range map[float64]int64{-1: 0, 25: 1, 50: 2, 0: 3, 100: 3} {
 		p := startMocks(t, 4, func(o *forward.Options, _ *rule) { o.Ejection.MaxPercent, o.Limits.Retries = percent, 3 })
 		for _, m := range p.mocks[1:] {
 			m.fault.Store(502)

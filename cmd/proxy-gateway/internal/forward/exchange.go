@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -112,7 +113,7 @@ func (c *client) exchange() bool {
 	}
 	c.sent = w.conn.written
 	reusable := no == nil && !last.broken && up.whole.Load() && (up.done == nil || up.err == nil) &&
-		c.p.Persistent() && len(r.Buffered()) == 0 && w.lease != nil
+		c.p.Persistent() && len(r.Buffered()) == 0 && w.lease != nil && w.lease.Reusable()
 	if reusable {
 		c.use(nil)
 		c.s.idle.put(w.at, w.conn, w.reused)
@@ -231,6 +232,9 @@ func (c *client) relay(w *way, r *wire.Reader, up *upload) ending {
 	w.conn.each(c.s.Limits.Idle)
 	if err := wire.Copy(&c.w, r, p.Length, plain, nil); err != nil {
 		end.broken, end.close, c.problem = true, true, "http_response_incomplete"
+		if broken := (*wire.Broken)(nil); w.lease != nil && errors.As(err, &broken) && !broken.Writing {
+			c.s.outliers.Doubt(w.at.proxyID, w.at.version, outlier.Plain)
+		}
 	}
 	return end
 }

@@ -10,3 +10,6 @@ func (s *Server) Queued() (n int64) {
 	}
 	return n
 }
+
+// ParseHello is parseHello.
+var ParseHello = parseHello

@@ -52,6 +52,7 @@ type proxy struct {
 	version  uint32
 	at       upstream.Proxy
 	capacity int64
+	noReuse  bool
 
 	held, begun, picked atomic.Int64
 }
@@ -64,14 +65,14 @@ type rule struct {
 	turn    *atomic.Int64 // for round-robin; nil = the first proxy with capacity
 }
 
-func (r *rule) pick(tried []string) forward.Lease {
+func (r *rule) pick(skip func(id string) bool) forward.Lease {
 	first := 0
 	if r.turn != nil {
 		first = int(r.turn.Add(1) - 1)
 	}
 	for i := range r.proxies {
 		p := r.proxies[(first+i)%len(r.proxies)]
-		if slices.Contains(tried, p.id) {
+		if skip(p.id) {
 			continue
 		}
 		if !p.take() {
@@ -79,6 +80,9 @@ func (r *rule) pick(tried []string) forward.Lease {
 		}
 		p.picked.Add(1)
 		return &lease{proxy: p}
+	}
+	if r.turn != nil {
+		r.turn.Add(-1) // a full round ends where it began
 	}
 	return nil
 }
@@ -104,6 +108,7 @@ type lease struct {
 func (l *lease) ProxyID() string           { return l.id }
 func (l *lease) CredentialVersion() uint32 { return l.version }
 func (l *lease) Via() upstream.Proxy       { return l.at }
+func (l *lease) Reusable() bool            { return !l.noReuse }
 func (l *lease) Observe(time.Duration, bool) {
 	if l.state.Load() == 2 {
 		panic("observed after its release")
@@ -145,15 +150,16 @@ func (v *routes) Route(q *worker.Request) (*worker.Routing, bool) {
 	return nil, true
 }
 
-func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string) (forward.Lease, bool) {
+func (v *routes) Pick(routing *worker.Routing, _ *worker.Request, tried []string, accept func(string) bool) (forward.Lease, bool) {
+	skip := func(id string) bool { return slices.Contains(tried, id) || accept != nil && !accept(id) }
 	rules := v.rules.Load()
 	if rules == nil {
 		return nil, false
 	}
 	for _, r := range *rules {
 		if r.Name == routing.Name {
-			l := r.pick(tried)
-			return l, l == nil && slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !slices.Contains(tried, p.id) })
+			l := r.pick(skip)
+			return l, l == nil && slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !skip(p.id) })
 		}
 	}
 	return nil, false
@@ -177,7 +183,7 @@ func (v *routes) PickProxy(routing *worker.Routing, id string) (forward.Lease, b
 		}
 		for _, p := range r.proxies {
 			if p.id == id {
-				l := (&rule{proxies: []*proxy{p}}).pick(nil)
+				l := (&rule{proxies: []*proxy{p}}).pick(func(string) bool { return false })
 				return l, false
 			}
 		}

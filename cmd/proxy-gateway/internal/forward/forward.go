@@ -6,7 +6,7 @@
 // routing in [Routes] and checks the target against its policy. It then picks a proxy or
 // queues for one (package wait), opens or reuses a connection, copies the data and releases
 // the proxy. A request that may have been delivered is retried only if it is idempotent and
-// fully buffered. Package outlier keeps failing proxies out of rotation.
+// fully buffered, and a tunnel only if it has carried no more than a TLS ClientHello. Package outlier keeps failing proxies out of rotation.
 //
 // Each client connection has one goroutine, and a second while it sends a body. Tunnels run on
 // the event loops of package socket. Every slow step has a timeout, and none calls the host or
@@ -41,9 +41,9 @@ type Routes interface {
 	// Route returns the first routing that matches, nil when none does. ready is false
 	// while there is nothing to go by, and then nothing is led anywhere.
 	Route(q *worker.Request) (r *worker.Routing, ready bool)
-	// Pick reserves a place on a proxy whose id is not in tried, nil when there is none.
-	// full reports that there are such proxies, but all are at capacity.
-	Pick(r *worker.Routing, q *worker.Request, tried []string) (l Lease, full bool)
+	// Pick reserves a slot on a proxy that is not in tried and that accept, unless it is nil,
+	// returns true for. Without a lease, full reports that all such proxies are at capacity.
+	Pick(r *worker.Routing, q *worker.Request, tried []string, accept func(proxyID string) bool) (l Lease, full bool)
 	// Proxies lists the IDs of a routing's proxies.
 	Proxies(r *worker.Routing) []string
 	// PickProxy reserves a place on one proxy. gone is that it cannot be used any more,
@@ -59,6 +59,7 @@ type Lease interface {
 	ProxyID() string
 	CredentialVersion() uint32
 	Via() upstream.Proxy
+	Reusable() bool                           // its connections may be pooled
 	Activate()                                // what was reserved is in use
 	Observe(took time.Duration, success bool) // how long the proxy took to answer
 	Release()                                 // once
@@ -138,9 +139,12 @@ type Server struct {
 
 	idle     idle
 	sticky   sticky
+	bans     clientBans
 	outliers *outlier.Detector
 	queuesMu sync.RWMutex
 	queues   map[string]*wait.Queue // by routing
+
+	serverFirst [1 << 16]atomic.Bool // by target port: its clients wait for the server to speak
 
 	handoff chan *client // to a spare goroutine
 	spare   atomic.Int32
@@ -162,6 +166,7 @@ func New(o Options) *Server {
 	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}, handoff: make(chan *client)}
 	s.end, s.kill = context.WithCancel(context.Background())
 	s.idle.init(o.Limits.IdlePerProxy, o.Limits.IdleUpstream, o.Routes.Current)
+	s.bans.lists = map[sessionKey]*banList{}
 	s.outliers = outlier.New(o.Ejection, o.Routes.Proxies)
 	if s.Report == nil {
 		s.Report = func(worker.Outcome) {}
@@ -235,6 +240,7 @@ func (s *Server) forget(c *client) {
 // connections to proxies or with credentials of the past are closed.
 func (s *Server) Changed() {
 	s.idle.retain()
+	s.bans.prune()
 	s.outliers.Retain(s.Routes.Current)
 	s.queuesMu.RLock()
 	defer s.queuesMu.RUnlock()

@@ -26,6 +26,17 @@ type way struct {
 	absolute bool
 	reused   bool
 	began    time.Time
+
+	hurried   bool                      // the proxy is distrusted, and another takes over after client.patience
+	proved    bool                      // the target's data came back
+	handshake time.Duration             // of a tunnel
+	failed    controlplanev1.ErrorClass // of a tunnel without a valid reply
+}
+
+// connected records the duration of a tunnel's handshake.
+func (w *way) connected() {
+	w.handshake = time.Since(w.began)
+	w.lease.Observe(w.handshake, true)
 }
 
 // done releases the proxy, and has those who wait for one look again.
@@ -39,17 +50,26 @@ func (c *client) done(w *way) {
 	}
 }
 
-// rule finds the request's routing and lets its policy judge the target. Addresses
-// are set where the gateway resolves names: they are the ones that were judged.
-func (c *client) rule(q *worker.Request) (*worker.Routing, []netip.AddrPort, *refusal) {
+// route finds the request's routing.
+func (c *client) route(q *worker.Request) (*worker.Routing, *refusal) {
 	routing, ready := c.s.Routes.Route(q)
 	switch {
 	case !ready:
-		return nil, nil, noView()
+		return nil, noView()
 	case routing == nil:
-		return nil, nil, &refusal{status: 421, token: "destination_not_found", why: "no routing matches this client, method and target"}
+		return nil, &refusal{status: 421, token: "destination_not_found", why: "no routing matches this client, method and target"}
 	}
 	c.routingName = routing.Name
+	return routing, nil
+}
+
+// rule finds the request's routing and checks the target against its policy. If the gateway
+// resolves names, it also returns the addresses that passed.
+func (c *client) rule(q *worker.Request) (*worker.Routing, []netip.AddrPort, *refusal) {
+	routing, no := c.route(q)
+	if no != nil {
+		return nil, nil, no
+	}
 	policy := routing.Policy
 	if routing.Resolve != controlplanev1.Resolve_RESOLVE_PINNED {
 		if err := policy.Check(q.Target); err != nil {
@@ -108,7 +128,7 @@ func (c *client) acquire() (Lease, *refusal) {
 		switch lease, why := c.choose(c.routing); {
 		case lease != nil, why != stickyLost && c.routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT:
 			return lease, nil
-		case why == stickyLost || !queued:
+		case why.final() || !queued:
 			return nil, why.refusal()
 		}
 	}
@@ -139,7 +159,7 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 		cancel()
 	})
 	c.s.Stats.Waiting.Add(1)
-	name, changed, lost := routing.Name, false, false
+	name, changed, why := routing.Name, false, allFull
 	lane := c.sessionKey(routing).client
 	if routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT {
 		lane += ":" + c.session // each waits for its own proxy
@@ -149,11 +169,8 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 		if changed = !ready || now == nil || now.Name != name; changed {
 			return wait.Served
 		}
-		var why shortage
-		lease, why = c.choose(now)
-		lost = why == stickyLost
-		switch {
-		case lease != nil || lost:
+		switch lease, why = c.choose(now); {
+		case lease != nil || why.final():
 			return wait.Served
 		case c.bound(now):
 			return wait.Passed
@@ -172,9 +189,14 @@ func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, 
 	case errors.Is(err, wait.ErrFull):
 		return nil, unavailable("no proxy is free, and " + err.Error())
 	case err != nil:
-		return nil, unavailable("timed out waiting for a proxy")
-	case lost:
-		return nil, stickyLost.refusal()
+		if why != allFull || len(c.s.Routes.Proxies(routing)) == 0 { // it may never have had its turn
+			why = noneHealthy
+		}
+		no = why.refusal()
+		no.why = "timed out waiting for a proxy: " + no.why
+		return nil, no
+	case lease == nil && why.final():
+		return nil, why.refusal()
 	case changed:
 		if _, _, no := c.rule(q); no != nil {
 			return nil, no
@@ -239,7 +261,7 @@ func (c *client) open(w *way, reuse bool) error {
 	if !w.absolute {
 		w.at.to = w.to
 	}
-	if !c.q.Connect && reuse {
+	if !c.q.Connect && reuse && w.lease.Reusable() {
 		if w.conn = c.s.idle.take(w.at, c.replayable, w.began); w.conn != nil {
 			c.s.Stats.Reused.Add(1)
 			w.reused = true
@@ -250,11 +272,17 @@ func (c *client) open(w *way, reuse bool) error {
 	}
 	var conn net.Conn
 	var err error
+	ctx := c.ctx
+	if w.hurried {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.patience())
+		defer cancel()
+	}
 	stop := c.attend()
 	if w.absolute {
-		conn, err = c.s.Dialer.Connect(c.ctx, p)
+		conn, err = c.s.Dialer.Connect(ctx, p)
 	} else {
-		conn, err = c.s.Dialer.Tunnel(c.ctx, p, w.to)
+		conn, err = c.s.Dialer.Tunnel(ctx, p, w.to)
 	}
 	stop()
 	if err != nil {

@@ -1,9 +1,12 @@
 package forward
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"math"
+	"net"
 	"os"
 	"sync/atomic"
 )
@@ -19,12 +22,15 @@ type pump struct {
 	total    *atomic.Int64
 	moved    atomic.Bool // since the last idle check
 	writing  atomic.Bool // in a write, which has its own timeout
+
+	inspect bool // the tunnel's opening needs to see what is read
+	hold    bool // it must see the next read, so that cannot be spliced
 }
 
 func (p *pump) start(t *tunnel, from, to *stream, total *atomic.Int64) {
 	p.t, p.from, p.to, p.total = t, from, to, total
 	if from.plain == nil || to.plain == nil {
-		go func() { p.end(p.copyBlocking()) }()
+		go p.copyBlocking()
 		return
 	}
 	if from.plain.OnReadable(p.copyInline); !from.plain.Park() {
@@ -42,14 +48,51 @@ func (p *pump) count(n int) {
 // active reports whether data has moved since the last call.
 func (p *pump) active() bool { return p.moved.Swap(false) || p.writing.Load() }
 
+// divert shows a read to the tunnel's opening, and adjusts what is left to forward. If it returns
+// true, the caller must stop, because the pump continues on another goroutine.
+func (p *pump) divert(data []byte, n *int, err *error) bool {
+	if p == &p.t.up {
+		if p.hold = p.t.fromClient(data, *err); p.hold {
+			p.count(*n)
+			if *n = 0; *err != nil {
+				*err = net.ErrClosed
+			}
+		}
+		return false
+	}
+	if p.t.fromUpstream(data) {
+		p.inspect, p.hold = false, false
+		return false
+	}
+	go p.salvage(bytes.Clone(data), *err)
+	return true
+}
+
+// salvage continues after a doubtful first read from the upstream, on another one if possible.
+func (p *pump) salvage(data []byte, err error) {
+	if !p.t.salvage(data, err) {
+		p.inspect, p.hold = false, false
+		p.count(len(data))
+		if failed := p.write(data); failed != nil || err != nil {
+			p.end(failed != nil, cmp.Or(failed, err))
+			return
+		}
+	}
+	p.start(p.t, p.t.w.conn, p.to, p.total)
+}
+
 // copyInline copies what it can without blocking.
 func (p *pump) copyInline() {
 	buf := copyBuffers.Get().(*[copySize]byte)
 	var rest []byte
-	for range inlineReads {
+	for i := 0; i < inlineReads || p.hold; i++ {
 		n, err := p.from.plain.TryRead(buf[:])
+		if p.inspect && (n > 0 || err != nil) && p.divert(buf[:n], &n, &err) {
+			copyBuffers.Put(buf)
+			return
+		}
 		sent := 0
-		if p.count(n); n > 0 {
+		if p.count(n); n > 0 && p.to.plain != nil {
 			sent, err = p.to.plain.TryWrite(buf[:n])
 			p.to.written += int64(sent)
 		}
@@ -70,6 +113,10 @@ func (p *pump) copyInline() {
 func (p *pump) copyBulk(buf *[copySize]byte, rest []byte) {
 	writing, err := true, p.write(rest)
 	copyBuffers.Put(buf)
+	if err == nil && p.to.plain == nil { // after a replay
+		p.copyBlocking()
+		return
+	}
 	for err == nil {
 		if p.from.plain.Park() {
 			return
@@ -92,14 +139,18 @@ func (p *pump) write(data []byte) error {
 
 // copyBlocking copies between any two connections. It waits with a small buffer, unless
 // much data arrived shortly before.
-func (p *pump) copyBlocking() (writing bool, err error) {
+func (p *pump) copyBlocking() {
 	p.from.each(max(p.t.c.s.Limits.Idle/idleChecks, shortestCheck))
 	small := make([]byte, smallSize)
 	for buf := small; ; {
 		n, err := p.from.Read(buf)
+		if p.inspect && (n > 0 || !errors.Is(err, os.ErrDeadlineExceeded)) && p.divert(buf[:n], &n, &err) {
+			return
+		}
 		if p.count(n); n > 0 {
 			if err := p.write(buf[:n]); err != nil {
-				return true, err
+				p.end(true, err)
+				return
 			}
 		}
 		switch {
@@ -110,7 +161,8 @@ func (p *pump) copyBlocking() (writing bool, err error) {
 			buf = copyBuffers.Get().(*[copySize]byte)[:]
 		}
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-			return false, err
+			p.end(false, err)
+			return
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package forward
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"net/http"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
@@ -36,6 +38,7 @@ func (c *client) attempt(w *way, r *wire.Reader) (up *upload, no *refusal, next 
 		}
 	}
 	if class == 0 || w.lease == nil {
+		w.proved = c.p.Status < http.StatusBadRequest
 		c.settle(w)
 		return up, no, nil
 	}
@@ -90,5 +93,26 @@ func (c *client) roundTrip(w *way, r *wire.Reader) (up *upload, again bool, err 
 		var broken *wire.Broken
 		return up, c.replayable || errors.As(err, &broken) && broken.Untouched, err
 	}
-	return up, c.replayable, c.informed(w, r, up)
+	if err = c.informed(w, r, up); err == nil && w.hurried && c.replayable {
+		err = c.prefetch(w, r)
+	}
+	return up, c.replayable, err
+}
+
+// maxPrefetch is the longest response body that prefetch buffers.
+const maxPrefetch = 64 << 10
+
+// prefetch reads a short body before the client gets any of the response, so that the request
+// can still be retried if the proxy truncates it.
+func (c *client) prefetch(w *way, r *wire.Reader) error {
+	if c.p.Length <= int64(len(r.Buffered())) || c.p.Length > maxPrefetch {
+		return nil
+	}
+	body := make([]byte, c.p.Length)
+	w.conn.each(c.patience())
+	_, err := io.ReadFull(w.conn, body[copy(body, r.Buffered()):])
+	if err == nil {
+		r.Reset(bytes.NewReader(body))
+	}
+	return err
 }

@@ -94,6 +94,7 @@ func (c *client) bound(routing *worker.Routing) (bound bool) {
 
 // choose picks the request's sticky proxy, or the next one in rotation.
 func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
+	c.banned = c.s.bans.of(c.clientKey(routing))
 	if !c.withBinding(routing, func(b *binding, strict bool) { lease, why = c.chooseSticky(routing, b, strict) }) {
 		return c.rotate(routing)
 	}
@@ -103,6 +104,7 @@ func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
 func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) (lease Lease, why shortage) {
 	if b != nil {
 		ejected, banned := c.s.outliers.Excluded(routing, b.proxyID)
+		banned = banned || c.hasBanned(b.proxyID)
 		failed := slices.Contains(c.tried, b.proxyID)
 		gone := !failed && (ejected || banned && !strict)
 		if !gone && !failed {

@@ -24,7 +24,9 @@ func (c *client) tunnel() bool {
 	if no != nil {
 		return c.answer(no)
 	}
-	c.settle(w)
+	if w.lease != nil {
+		w.connected()
+	}
 	c.status = 200
 	c.s.Stats.Led[200].Add(1)
 	c.w.Append(func(to []byte) []byte {
@@ -40,7 +42,9 @@ func (c *client) tunnel() bool {
 // endTunnel reports a tunnel and releases its proxy.
 func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
 	_ = w.conn.Close()
-	if w.lease != nil {
+	if w.failed != 0 { // and has been reported
+		class = w.failed
+	} else if w.lease != nil {
 		c.s.Report(c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0))
 	}
 	c.sent, c.problem = w.conn.written, tokens[class]
@@ -50,25 +54,19 @@ func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
 
 // startTunnel sends the pending response and hands the client and w over to a tunnel.
 func (c *client) startTunnel(w *way) {
-	if c.w.Flush() != nil {
-		c.endTunnel(w, 0)
-		return
-	}
-	// What the client sent with its CONNECT is the tunnel's.
-	if early := c.r.Buffered(); len(early) > 0 {
-		c.s.Stats.Up.Add(int64(len(early)))
-		if _, err := w.conn.Write(early); err != nil {
-			c.endTunnel(w, fault.Class(err))
-			return
-		}
-	}
-	c.attempts = attempts{count: c.count} // a long tunnel must not retain its snapshot
-	c.r.Release()
-	c.w.Release()
-	c.q, c.p = wire.Request{Method: c.q.Method, Target: c.q.Target}, wire.Response{}
 	t := &tunnel{c: c, w: w}
+	t.pending, t.announced = c.q.Connect && w.lease != nil, c.proxyID
+	t.up.inspect, t.down.inspect, t.down.hold = t.pending, t.pending, t.pending
 	t.open.Store(2)
 	c.s.Stats.Tunnels.Add(1)
+	if c.w.Flush() != nil {
+		c.close()
+	}
+	early := c.r.Buffered() // sent with the CONNECT
+	c.q, c.p = wire.Request{Method: c.q.Method, Connect: c.q.Connect, Target: c.q.Target}, wire.Response{}
+	if !t.pending {
+		c.attempts = attempts{count: c.count} // a long tunnel must not retain its snapshot
+	}
 	if c.s.Limits.Total > 0 {
 		t.total = time.AfterFunc(c.s.Limits.Total, c.close)
 	}
@@ -76,6 +74,16 @@ func (c *client) startTunnel(w *way) {
 	t.mu.Lock()
 	t.idle = time.AfterFunc(t.interval(), t.checkIdle)
 	t.mu.Unlock()
+	if len(early) > 0 {
+		c.s.Stats.Up.Add(int64(len(early)))
+		if t.up.hold = t.fromClient(early, nil); !t.up.hold {
+			if _, err := w.conn.Write(early); err != nil {
+				_ = w.conn.Close() // the pumps end the tunnel
+			}
+		}
+	}
+	c.r.Release()
+	c.w.Release()
 	t.up.start(t, c.conn, w.conn, &c.s.Stats.Up)
 	t.down.start(t, w.conn, c.conn, &c.s.Stats.Down)
 }
@@ -96,6 +104,7 @@ type tunnel struct {
 	idle  *time.Timer
 	quiet int  // consecutive idle checks without traffic
 	half  bool // one direction has ended
+	opening
 }
 
 func (t *tunnel) interval() time.Duration {
@@ -108,7 +117,10 @@ func (t *tunnel) interval() time.Duration {
 
 func (t *tunnel) checkIdle() {
 	t.mu.Lock()
-	t.quiet++
+	if !t.timed {
+		t.quiet++
+	}
+	t.checkReply()
 	if up, down := t.up.active(), t.down.active(); up || down {
 		t.quiet = 0
 	}
@@ -144,6 +156,11 @@ func (t *tunnel) ended(upstreams bool, err error) {
 	if t.open.Add(-1) > 0 {
 		return
 	}
+	t.mu.Lock()
+	if t.pending {
+		t.conclude(false)
+	}
+	t.mu.Unlock()
 	if t.idle.Stop(); t.total != nil {
 		t.total.Stop()
 	}

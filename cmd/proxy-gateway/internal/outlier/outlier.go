@@ -1,5 +1,6 @@
 // Package outlier finds bad proxies from the request results that package forward reports, and
-// keeps them out of one gateway's rotation until a trial request succeeds.
+// keeps them out of one gateway's rotation until a trial request succeeds. While many fail, it
+// steers requests to the proxies that are known to work.
 //
 // Most failures could be the proxy's or the target's. They count against a proxy only when
 // another proxy reaches the same target. The package changes no state in the control plane: it
@@ -23,10 +24,10 @@ const trialSpacing = 10
 
 // Config sets when and for how long proxies are ejected. Zero selects the default.
 type Config struct {
-	Failures    int           // consecutive failures that eject a proxy: 3
+	Failures    int           // consecutive failures that eject a proxy: 3, or 1 if it is unproven and many fail
 	Duration    time.Duration // of the first ejection; doubles each time: 10 s
 	MaxDuration time.Duration // 5 min, or Duration if that is longer
-	MaxPercent  float64       // of a routing's proxies: 50; negative disables ejection
+	MaxPercent  float64       // of a routing's proxies: 100; negative disables ejection
 
 	Now func() time.Time // nil = time.Now
 }
@@ -38,6 +39,7 @@ type Detector struct {
 
 	tracking atomic.Bool  // records or unconfirmed is not empty
 	out      atomic.Int64 // ejections and bans in force
+	marks    sync.Map     // proxy ID → *standing
 
 	mu          sync.Mutex
 	records     map[key]*record
@@ -55,6 +57,7 @@ type record struct {
 	streak    [2]int    // consecutive failures by Kind
 	successes uint64    // Detector.successes when the streak began
 	updated   time.Time // last failure or restoration
+	inTunnel  bool      // the last failure followed a successful handshake
 
 	out     bool
 	kind    Kind // of the traffic that failed
@@ -67,17 +70,19 @@ type record struct {
 type rotation struct {
 	routing          *worker.Routing // nil = outdated
 	members, ejected int
-	avoid            []string // immutable
-	out              []key    // earliest expiry first
-	skip             int      // requests until the next trial
+	avoid            map[string]bool // immutable
+	out              []key           // earliest expiry first
+	skip             int             // requests until the next trial
+
+	traffic  [2]traffic // by Kind
+	impostor time.Time  // when a proxy last replied to TLS with something else
 }
 
 // New returns a Detector. members lists the IDs of a routing's proxies.
 func New(c Config, members func(*worker.Routing) []string) *Detector {
-	c.Failures = cmp.Or(c.Failures, 3)
 	c.Duration = cmp.Or(c.Duration, 10*time.Second)
 	c.MaxDuration = cmp.Or(c.MaxDuration, max(5*time.Minute, c.Duration))
-	c.MaxPercent = cmp.Or(c.MaxPercent, 50)
+	c.MaxPercent = cmp.Or(c.MaxPercent, 100)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -89,17 +94,6 @@ func New(c Config, members func(*worker.Routing) []string) *Detector {
 
 // Ejected counts the ejections and bans in force.
 func (d *Detector) Ejected() int64 { return d.out.Load() }
-
-// Avoid returns the proxies that a routing should not use, which are never all of them.
-// The caller must not modify the list.
-func (d *Detector) Avoid(routing *worker.Routing) []string {
-	if d.out.Load() == 0 {
-		return nil
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.rotation(routing).avoid
-}
 
 // Excluded reports whether sticky sessions should leave a proxy, and why.
 func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, banned bool) {
@@ -134,6 +128,9 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Tri
 		rot.skip--
 		return Trial{}
 	}
+	if !retryable && rot.traffic[kind].debt > waryDebt {
+		return Trial{}
+	}
 	now := d.config.Now()
 	for _, k := range rot.out {
 		r := d.records[k]
@@ -141,7 +138,11 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Tri
 		if overdue < 0 {
 			break
 		}
-		if !r.onTrial && (retryable && kind == r.kind || overdue >= d.config.Duration) {
+		late := d.config.Duration
+		if r.inTunnel && kind == Plain { // a web server would pass
+			late = d.config.MaxDuration
+		}
+		if !r.onTrial && (retryable && kind == r.kind || overdue >= late) {
 			r.onTrial, rot.skip = true, trialSpacing-1
 			return Trial{k}
 		}
@@ -159,24 +160,35 @@ func (d *Detector) Retain(current func(proxyID string, version uint32) bool) {
 			delete(d.records, k)
 		}
 	}
+	for id, s := range d.marks.Range {
+		if !current(id.(string), s.(*standing).version) {
+			d.marks.Delete(id)
+		}
+	}
 	d.invalidate()
 }
 
-func (d *Detector) rotation(routing *worker.Routing) *rotation {
+// entry returns a routing's rotation, whose cache may be outdated.
+func (d *Detector) entry(routing *worker.Routing) *rotation {
 	rot := d.rotations[routing.Name]
 	if rot == nil {
 		rot = &rotation{}
 		d.rotations[routing.Name] = rot
 	}
+	return rot
+}
+
+func (d *Detector) rotation(routing *worker.Routing) *rotation {
+	rot := d.entry(routing)
 	if rot.routing == routing {
 		return rot
 	}
 	members := d.members(routing)
-	*rot = rotation{routing: routing, members: len(members), skip: rot.skip}
+	rot.routing, rot.members, rot.ejected, rot.avoid, rot.out = routing, len(members), 0, map[string]bool{}, nil
 	for _, id := range members {
 		for _, k := range [...]key{{id, ""}, {id, routing.Name}} {
 			if r := d.records[k]; r != nil && r.out {
-				rot.avoid, rot.out = append(rot.avoid, id), append(rot.out, k)
+				rot.avoid[id], rot.out = true, append(rot.out, k)
 				if k.routing == "" {
 					rot.ejected++
 				}

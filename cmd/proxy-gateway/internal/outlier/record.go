@@ -41,8 +41,10 @@ const (
 type Failure struct {
 	worker.Outcome
 	Cause   Cause
-	Target  target.Target // as sent to the proxy
+	Target  target.Target // with pinned resolution, the address
 	Version uint32        // of the credential
+
+	lost bool // no retry saved the request
 }
 
 // Result is all attempts of one request.
@@ -50,9 +52,15 @@ type Result struct {
 	Routing  *worker.Routing
 	Kind     Kind
 	Trial    Trial
+	Advice   *Advice
 	Failures []Failure
-	ProxyID  string        // of the successful attempt, if any
-	Target   target.Target // of the successful attempt
+
+	// Of the successful attempt, if any:
+	ProxyID string
+	Version uint32
+	Target  target.Target
+	Latency time.Duration
+	Proof   bool // it carried data: not an error status or an unused tunnel
 }
 
 // suspicion holds the failures for one target that were not retried, such as POSTs.
@@ -70,30 +78,44 @@ type suspect struct {
 // Record evaluates a finished request. It returns the failures to report, each with a
 // verdict, and whether the successful attempt ended an ejection.
 func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool) {
-	if len(res.Failures) == 0 && !d.tracking.Load() {
+	if len(res.Failures) == 0 && !d.tracking.Load() && (!res.Proof || d.Proven(res.ProxyID, res.Kind)) {
 		return nil, false
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.config.Now()
+	if res.Advice.charged {
+		d.entry(res.Routing).traffic[res.Kind].debt -= failureCost
+		res.Advice.charged = false
+	}
 	for _, f := range res.Failures {
-		f.Verdict = controlplanev1.Outcome_VERDICT_INCONCLUSIVE
+		f.Verdict, f.lost = controlplanev1.Outcome_VERDICT_INCONCLUSIVE, res.ProxyID == ""
 		confirmed := f.Cause == Proxy || res.ProxyID != "" && res.Target == f.Target
 		switch {
 		case f.Cause == Unrelated, !confirmed && res.followsTarget(&f):
 		case f.key() == res.Trial.key:
+			if f.lost {
+				d.entry(res.Routing).skip = failureCost + lossCost
+			}
+			d.disprove(res, &f, res.Kind, now)
 			d.exclude(res.Routing, &f, res.Kind, now)
 		case confirmed:
 			d.strike(res, &f, res.Kind, 1, now)
 		default:
+			if t := &d.entry(res.Routing).traffic[res.Kind]; t.debt > waryDebt/2 && !d.Proven(f.ProxyID, res.Kind) {
+				t.debt = min(t.debt+lossCost, 2*maxDebt) // the next request must not wait for a confirmation
+			}
 			d.suspect(f, res.Kind, now)
 		}
 		failures = append(failures, f.Outcome)
 	}
 	if res.ProxyID != "" {
 		d.successes++
-		if r := d.records[key{proxyID: res.ProxyID}]; r != nil {
+		if r := d.records[key{proxyID: res.ProxyID}]; r != nil && res.refutes(r) {
 			r.streak[res.Kind] = 0
+		}
+		if res.Proof {
+			d.prove(res)
 		}
 		failures = append(failures, d.confirm(res, now)...)
 	}
@@ -109,6 +131,9 @@ func (f *Failure) key() key {
 	}
 	return key{proxyID: f.ProxyID}
 }
+
+// refutes reports whether the success got further than the proxy's last failure.
+func (res *Result) refutes(r *record) bool { return res.Proof || !r.inTunnel }
 
 // followsTarget reports whether the request failed in the same way through another proxy.
 func (res *Result) followsTarget(f *Failure) bool {
@@ -126,7 +151,7 @@ func (d *Detector) record(f *Failure, now time.Time) *record {
 		r = &record{}
 		d.records[f.key()] = r
 	}
-	r.version, r.updated = f.Version, now
+	r.version, r.updated, r.inTunnel = f.Version, now, f.Stage == controlplanev1.Outcome_STAGE_TUNNEL
 	return r
 }
 
@@ -143,12 +168,16 @@ func (d *Detector) strike(res *Result, f *Failure, kind Kind, count int, now tim
 	if r.out {
 		return
 	}
+	limit := 3
+	if d.disprove(res, f, kind, now) {
+		limit = 1
+	}
 	if r.streak[kind] == 0 {
 		r.successes = d.successes
 	}
 	r.streak[kind] += count
 	// If nothing succeeds, the gateway's own network may be down.
-	if r.streak[kind] < d.config.Failures || res.ProxyID == "" && d.successes == r.successes {
+	if r.streak[kind] < cmp.Or(d.config.Failures, limit) || res.ProxyID == "" && d.successes == r.successes {
 		return
 	}
 	rot := d.rotation(res.Routing)
@@ -193,11 +222,15 @@ func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcom
 		return nil
 	}
 	delete(d.unconfirmed, res.Target)
-	if _, recovered := s.suspects[res.ProxyID]; recovered || len(s.suspects) == maxSuspects || now.Sub(s.at) > confirmWithin {
+	if _, recovered := s.suspects[res.ProxyID]; recovered || now.Sub(s.at) > confirmWithin {
 		return nil
 	}
 	for _, one := range s.suspects {
 		if one.last.Routing != res.Routing.Name {
+			continue
+		}
+		if len(s.suspects) == maxSuspects { // an outage of the target or a bad list: avoid them, blame none
+			d.disprove(res, &one.last, one.kind, now)
 			continue
 		}
 		if len(s.suspects) > 1 {
@@ -216,7 +249,7 @@ func (d *Detector) endTrial(res *Result, now time.Time) (restored bool) {
 	if r == nil || !r.onTrial {
 		return false
 	}
-	passed := res.ProxyID == res.Trial.ProxyID()
+	passed := res.ProxyID == res.Trial.ProxyID() && res.refutes(r)
 	r.updated, r.until = now, now.Add(d.config.Duration)
 	d.setOut(r, !passed)
 	if passed {

@@ -1,0 +1,158 @@
+package outlier
+
+import (
+	"time"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/dodona-project/dodona/sdk/worker"
+)
+
+// A proxy is proven for a kind of traffic while its latest result was a success. Requests
+// follow the routing's plan over all proxies until unproven ones keep failing. Each such
+// failure adds to the routing's debt and each request repays 1, which limits the share of
+// requests that fail on unproven proxies.
+const (
+	failureCost = 5  // at most one first attempt in five fails
+	lossCost    = 45 // in addition, if no retry saved the request: one in fifty
+	waryDebt    = 25 // above it, only retryable requests use unproven proxies
+	maxDebt     = 50 // above it, none does
+)
+
+// marks are bits that describe a proxy's latest results, by Kind.
+type marks = uint32
+
+func provenMark(k Kind) marks { return 1 << k }
+func failedMark(k Kind) marks { return 4 << k }
+
+// standing is immutable, so that it can be read without the Detector's lock.
+type standing struct {
+	marks   marks
+	version uint32 // of the credential
+}
+
+// traffic is what one routing has experienced with one kind of traffic.
+type traffic struct {
+	debt    int
+	last    string        // the proxy of the latest success
+	latency time.Duration // moving average of successes
+}
+
+func (d *Detector) marksOf(proxyID string) marks {
+	if m, ok := d.marks.Load(proxyID); ok {
+		return m.(*standing).marks
+	}
+	return 0
+}
+
+func (d *Detector) mark(proxyID string, version uint32, set, unset marks) {
+	if old := d.marksOf(proxyID); old&^unset|set != old {
+		d.marks.Store(proxyID, &standing{old&^unset | set, version})
+	}
+}
+
+// Proven reports whether the proxy's latest result was a success.
+func (d *Detector) Proven(proxyID string, kind Kind) bool {
+	return d.marksOf(proxyID)&provenMark(kind) != 0
+}
+
+// Doubt makes a proxy unproven until its next success, without counting a failure.
+func (d *Detector) Doubt(proxyID string, version uint32, kind Kind) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mark(proxyID, version, failedMark(kind), provenMark(kind))
+	if d.records[key{proxyID: proxyID}] == nil {
+		d.records[key{proxyID: proxyID}] = &record{version: version, updated: d.config.Now()}
+	}
+	d.tracking.Store(true)
+}
+
+// Advice guides the picks of one request. The zero value restricts nothing.
+type Advice struct {
+	Avoid map[string]bool // ejected and banned proxies, never all; read-only
+
+	need    marks // of preferred proxies
+	charged bool  // the request has paid failureCost in advance
+	traffic
+}
+
+// Selective reports whether some proxies are preferred.
+func (a *Advice) Selective() bool { return a.need != 0 }
+
+// Latency is the routing's usual time to a response, or 0 if nothing has failed recently.
+func (a *Advice) Latency() time.Duration { return a.latency }
+
+// Prefers reports whether a proxy is among the preferred ones.
+func (d *Detector) Prefers(a *Advice, proxyID string) bool {
+	return d.marksOf(proxyID)&a.need == a.need
+}
+
+// Advise updates a before a pick. The caller must pass a to Record.
+func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, retryable bool) {
+	if a.need = 0; !first {
+		a.need = provenMark(kind)
+	}
+	if !d.tracking.Load() {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	rot := d.rotation(routing)
+	t := &rot.traffic[kind]
+	a.Avoid, a.traffic = rot.avoid, *t
+	// A web server can pass for a proxy with plain requests, but not with TLS.
+	if kind == Plain && !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration {
+		a.need |= provenMark(Tunnel)
+	}
+	if !first || a.charged {
+		return
+	}
+	switch t.debt = max(t.debt-1, 0); {
+	case t.debt <= waryDebt:
+	case t.debt <= maxDebt && retryable:
+		// Otherwise every request would qualify until the first of them timed out.
+		t.debt, a.charged = t.debt+failureCost, true
+	default:
+		a.need |= provenMark(kind)
+	}
+}
+
+// Distrusts reports whether an attempt is likely enough to fail that it should give way to
+// a proven proxy early. It is false if no other proven proxy is known.
+func (d *Detector) Distrusts(a *Advice, proxyID string, kind Kind, first bool) bool {
+	if a.last == "" || a.last == proxyID || !d.Proven(a.last, kind) {
+		return false
+	}
+	m := d.marksOf(proxyID)
+	if m&provenMark(kind) != 0 {
+		return first && a.debt > waryDebt
+	}
+	return a.debt > 0 || m&failedMark(kind) != 0
+}
+
+// prove records a success that shows that the proxy reaches its target.
+func (d *Detector) prove(res *Result) {
+	d.mark(res.ProxyID, res.Version, provenMark(res.Kind), failedMark(res.Kind))
+	t := &d.entry(res.Routing).traffic[res.Kind]
+	if t.last = res.ProxyID; t.latency == 0 {
+		t.latency = res.Latency
+	}
+	t.latency += (res.Latency - t.latency) / 8
+}
+
+// disprove records a confirmed failure. It reports whether the proxy was unproven while
+// many others fail, in which case one failure is enough to eject it.
+func (d *Detector) disprove(res *Result, f *Failure, kind Kind, now time.Time) (hopeless bool) {
+	if f.Cause == Ban {
+		return false
+	}
+	d.record(f, now)
+	rot := d.entry(res.Routing)
+	if f.Stage == controlplanev1.Outcome_STAGE_TUNNEL && f.Class == controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL && f.key() != res.Trial.key {
+		rot.impostor = now
+	}
+	if t := &rot.traffic[kind]; !d.Proven(f.ProxyID, kind) {
+		hopeless, t.debt = t.debt > waryDebt && !f.lost, min(t.debt+failureCost, 2*maxDebt)
+	}
+	d.mark(f.ProxyID, f.Version, failedMark(kind), provenMark(kind))
+	return hopeless
+}
