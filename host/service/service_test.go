@@ -511,7 +511,7 @@ func TestEncodedBytes(t *testing.T) {
 	var head statev1.ServiceHead
 	w.view(func(tx store.ReadTx) error { _, err := store.Load(tx, "svc/web/head", &head); return err })
 	config := proto.Clone(w.build(nil).Config).(*donav1.ConfigSnapshot)
-	config.Service, config.Version, config.Checksum, config.Form = "", 0, nil, 0
+	config.Service, config.Version, config.Checksum, config.Form, config.CookieKey = "", 0, nil, 0, nil
 	if real := proto.Size(config); head.EncodedBytes < uint64(real) || head.EncodedBytes > uint64(real)+20*uint64(len(config.Flags)+1) {
 		t.Errorf("the head counts %d bytes, the snapshot has %d", head.EncodedBytes, real)
 	}
