@@ -131,7 +131,8 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		return
 	}
 	result.Service = upstream.service.name
-	x := &forwarding{Context: r.Context(), result: result}
+	x := forwardings.Get().(*forwarding)
+	x.Context, x.result = r.Context(), result
 	x.hop.service, x.hop.timeout, x.hop.failure, x.hop.inbound = upstream.service, i.config.Timeout, i.config.Failure, w
 	if i.config.Request != nil {
 		x.hop.request = i.config.Request(r)
@@ -160,6 +161,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		x.switchProtocols(w, i.errorLog)
 	} else {
 		x.relay(w)
+		x.recycle()
 	}
 }
 

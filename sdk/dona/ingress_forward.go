@@ -28,10 +28,34 @@ type forwarding struct {
 	proxied  httputil.ProxyRequest
 	out      http.Request
 	url      url.URL
+	header   http.Header // of out
+	values   []string    // storage for header
 	response *http.Response
 
 	mu        sync.Mutex
-	responded bool // informational responses are no longer forwarded
+	responded bool        // informational responses are no longer forwarded
+	watched   atomic.Bool // Done was called, so another goroutine may still use the request
+}
+
+var forwardings = sync.Pool{New: func() any { return &forwarding{header: http.Header{}} }}
+
+// maxRecycledValues keeps the storage for unusually large headers out of the pool.
+const maxRecycledValues = 64
+
+// recycle makes x available to another request, if it was only ever used by the calling
+// goroutine. That is known only for the transport of dona proxy.
+func (x *forwarding) recycle() {
+	if _, ok := x.Context.(cancelNotifier); ok && x.out.Body == nil && !x.watched.Load() && cap(x.values) <= maxRecycledValues {
+		clear(x.header)
+		clear(x.values)
+		*x = forwarding{header: x.header, values: x.values[:0]}
+		forwardings.Put(x)
+	}
+}
+
+func (x *forwarding) Done() <-chan struct{} {
+	x.watched.Store(true)
+	return x.Context.Done()
 }
 
 // cancelNotifier is the request context of dona proxy, which reports its cancellation

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
@@ -25,7 +26,7 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 	x.proxied = httputil.ProxyRequest{In: in, Out: out}
 	x.url = *in.URL
 	x.url.Scheme, x.url.RawQuery = scheme, cleanQuery(in.URL.RawQuery)
-	out.URL, out.Header, out.Trailer, out.Close = &x.url, outboundHeader(in), in.Trailer.Clone(), false
+	out.URL, out.Header, out.Trailer, out.Close = &x.url, x.outboundHeader(in), in.Trailer.Clone(), false
 	if in.ContentLength == 0 {
 		out.Body = nil
 	}
@@ -43,13 +44,12 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 	return nil
 }
 
-func outboundHeader(in *http.Request) http.Header {
+func (x *forwarding) outboundHeader(in *http.Request) http.Header {
 	const added = 4
-	out := make(http.Header, len(in.Header)+added)
-	storage := make([]string, 0, len(in.Header)+added)
+	out, storage := x.header, slices.Grow(x.values, len(in.Header)+added)
 	set := func(name string, values ...string) {
 		storage = append(storage, values...)
-		out[name] = storage[len(storage)-len(values) : len(storage) : len(storage)]
+		out[name] = slices.Clip(storage[len(storage)-len(values):])
 	}
 	connection := in.Header["Connection"]
 	for name, values := range in.Header {
@@ -79,6 +79,7 @@ func outboundHeader(in *http.Request) http.Header {
 		via = strings.Join(earlier, ", ") + ", " + via
 	}
 	set("Via", via)
+	x.values = storage
 	return out
 }
 

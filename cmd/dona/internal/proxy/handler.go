@@ -19,7 +19,13 @@ const statusClientClosed = 499
 
 func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 	s.inFlight.Add(1)
-	w := &response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingress.IsGRPC(r)}
+	var w *response
+	if own, ok := rw.(*http1Response); ok && r.ContentLength == 0 { // an upload can outlive its request
+		w = &own.record
+	} else {
+		w = new(response)
+	}
+	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingress.IsGRPC(r)}
 	defer w.finish()
 	// A gRPC stream may be quiet for long and has no meaningful total size.
 	if r.ContentLength != 0 && !w.grpc {

@@ -20,6 +20,7 @@ type http1Response struct {
 	request *http.Request
 	writer  wire.Writer
 	header  http.Header
+	record  response // storage for the handler
 
 	started bool
 	left    int64 // of the body, or wire.Chunked
