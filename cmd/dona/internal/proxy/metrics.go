@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -106,6 +108,31 @@ func (m *metrics) observe(w *response, elapsed time.Duration) {
 	s.duration.Observe(elapsed.Seconds())
 	if w.result.Reason != "" {
 		m.errors.WithLabelValues(service, w.result.Reason).Inc()
+	}
+}
+
+// serveAdmin serves metrics and health checks. stop waits briefly for the connections
+// already accepted, because a check that failed in a takeover would count against the successor.
+func (s *Server) serveAdmin(l net.Listener, failed chan<- error) (stop func()) {
+	server := s.httpServer(s.adminHandler())
+	server.ReadTimeout, server.WriteTimeout = headerTimeout, headerTimeout
+	var open atomic.Int64
+	server.ConnState = func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			open.Add(1)
+		case http.StateClosed:
+			open.Add(-1)
+		}
+	}
+	var serving sync.WaitGroup
+	serving.Go(func() { failed <- server.Serve(l) })
+	return func() {
+		_ = l.Close()
+		serving.Wait()
+		server.SetKeepAlivesEnabled(false) // closes the idle connections
+		await(time.Now().Add(shutdownGrace), func() bool { return open.Load() == 0 })
+		_ = server.Close()
 	}
 }
 

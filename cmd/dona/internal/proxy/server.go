@@ -97,10 +97,7 @@ func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) erro
 	defer abort()
 	failed := make(chan error, 3)
 	if admin != nil {
-		server := s.httpServer(s.adminHandler())
-		server.ReadTimeout, server.WriteTimeout = headerTimeout, headerTimeout
-		defer func() { _ = server.Close() }()
-		work.Go(func() { failed <- server.Serve(admin) })
+		defer s.serveAdmin(admin, failed)()
 	}
 
 	server := s.httpServer(http.HandlerFunc(s.handle))
