@@ -35,9 +35,14 @@ const (
 )
 
 var kindPatterns = [...]*regexp.Regexp{
-	note: regexp.MustCompile(`^([^\pL\d]*|[A-Z]{2}(-[A-Z!-]*)?|AS\d+|[(\[<].*[)\]>,:]|[(\[<]\pL+|\pL+[)\]>]|\d+([.:/-]\d+)+(T.*|ms|s|%)?|\d+(ms|s|%)|(?i:` +
-		`elite.*|anonymous|(high|low)[ _-]?(anon\w*)?|transparent|https?|socks[45]|ok|success|fail(ed|ure)?|alive|live|dead|working|good|bad|up|down|online|offline|` +
-		`fast|slow|checked|unknown|n/a|true|false|yes|no|country|latency|ping|speed|status))$`),
+	note: regexp.MustCompile(`^(?:` + strings.Join([]string{
+		`[^\pL\d]*`,                  // symbols
+		`[A-Z]{2}(-[A-Z!-]*)?|AS\d+`, // a country with flags, or a network
+		`[(\[][\pL\d .%-]+[)\],:]|[(\[]\pL+|\pL+[)\]]`,              // words in brackets
+		`\d{1,4}([.:/-]\d{1,4})+(T\d\d:.*|ms|s|%)?|\d{1,5}(ms|s|%)`, // a time, address or measurement
+		`(?i:elite( proxy)?|anonymous|(high|low)([ _-]?anon\w*)?|transparent|https?|socks[45]|country|latency|ping|speed|status)`,
+		`(?i:ok|success|fail(ed|ure)?|a?live|dead|working|good|bad|up|down|online|offline|fast|slow|checked|unknown|n/a|true|false|yes|no)`,
+	}, "|") + `)$`),
 	name: regexp.MustCompile(`^(\p{Lu}\p{Ll}+([.-]\pL*)*|\p{Lu}.* .*|\p{Lo}+)$`),
 	word: regexp.MustCompile(`^([a-z]+|[A-Z]+|\d+)$`),
 }

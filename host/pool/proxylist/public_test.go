@@ -51,7 +51,7 @@ func TestLoginsStayLogins(t *testing.T) {
 	for _, logins := range [][]string{
 		{"user pass"}, {"alice secret", "bob secret"}, {"al 1234"}, {"Admin 1234"}, {"Alice hunter2", "Bob s3cret"}, {"1000234 98765432"},
 		{"qzkxwmtr 8h2kq0xw1b7c", "qzkxwmtr 8h2kq0xw1b7c"}, {"cust-cc-us-1 Pa55", "cust-cc-de-2 Pa55"}, {"al one", "al two"},
-		{"al pw_country-us", "al pw_country-de", "bo pw_country-us"}, {"u1 (x9!", "u2 a$1"},
+		{"al pw_country-us", "al pw_country-de", "bo pw_country-us"}, {"u1 (x9!", "u2 a$1"}, {"u1 (1.Gg$d7)"},
 		{"u1 k3j4", "u2 OK", "u3 9sd8"}, // the other lines show that OK is a password
 	} {
 		for _, delimiter := range []string{":", " ", ",", ";", "\t", "|"} {
@@ -70,6 +70,7 @@ func TestLoginsStayLogins(t *testing.T) {
 
 func TestLoginsBesideNotes(t *testing.T) {
 	for list, want := range map[string]string{
+		"192.0.2.1:80 53816406:7200880":                 bare + ` "53816406" "7200880"`,
 		"al:s3cret@192.0.2.1:80 US":                     login,
 		"192.0.2.1:80:al:s3cret => success":             login,
 		"192.0.2.1:80:al:s3 cret":                       "line 1: " + errColumns.Error(),
@@ -94,7 +95,7 @@ var labeledLists = []struct {
 	{list: `{"host":"192.0.2.1","port":8080,"type":"https"}`, want: "https?"},
 	{list: `[{"url":"socks4://192.0.2.1:80","protocol":"http"},{"ip":"192.0.2.2","port":80,"protocols":["socks4"]}]`, want: "socks4 socks4?"},
 	{list: `[{"ip":"192.0.2.1","port":80,"http":false,"socks5":true}]`, want: "socks5?"},
-	{list: "ip;port;http;ssl;socks4;socks5\n" + numbered("IP;1080;0;0;0;1", "IP;80;0;0;1;0", "IP;80;0;0;1;1", "IP;80;0;1;0;1", "IP;80;0;0;0;0"), want: "socks5? socks4? socks5? http? http?"},
+	{list: "ip;port;http;ssl;socks4;socks5\n" + numbered("IP;1080;0;0;0;1.0", "IP;80;0;0;1;0", "IP;80;0;0;1;1", "IP;80;0;1;0;1", "IP;80;0;0;0;0"), want: "socks5? socks4? socks5? http? http?"},
 	{list: "Host,Port,HTTP,SOCKS 5\n192.0.2.1,80,No,Yes", want: "socks5?"},
 	{list: `{"socks5":["192.0.2.1:1080"],"http":["192.0.2.2:80"]}`, want: "http? socks5?"},
 	{list: `{"socks5":["192.0.2.1:1080"],"http":["192.0.2.2:80"]}`, o: Options{Items: "socks5"}, want: "socks5?"},

@@ -114,7 +114,7 @@ func detectFields(named map[string]string) record {
 }
 
 func isSet(flag string) bool {
-	return slices.Contains([]string{"1", "true", "yes", "y", "x", "+"}, units.Keyword(flag))
+	return slices.Contains([]string{"1", "1.0", "true", "yes", "y", "x", "+"}, units.Keyword(flag))
 }
 
 // parseNamed reads a row or object. mapped returns the value that Options.Fields selects.
