@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
@@ -114,6 +116,7 @@ func TestEgressCheckPrecedesFirstUse(t *testing.T) {
 }
 
 func TestExclusionIsVisible(t *testing.T) {
+	var registry *prometheus.Registry
 	onEachStore(t, admissionDocument("", checkedRouting, plainRouting), func(t *testing.T, c *clinic) {
 		c.checker("one", allLevels...)
 		ids := c.list(4)
@@ -126,9 +129,17 @@ func TestExclusionIsVisible(t *testing.T) {
 		c.during(time.Minute, failing(aim, ids[0]), c.wantServing("site", 3), c.wantServing("all", 4), func() { excluded(ids[0]) })
 		c.during(2*time.Minute, failing(aim, ids[1]))
 		excluded(ids[1])
+		if c.must(c.p.Count(c.ctx)); shown(t, registry)["dona_pool_excluded_proxies site dc"] != 1 {
+			t.Errorf("metrics: %v", shown(t, registry))
+		}
 		c.during(time.Minute, always(good))
 		if s, u := c.proxy(ids[1]), c.upstream(); s.LastError != "" || len(u.Excluded) > 0 {
 			t.Errorf("after recovery, the cause is %q and the counts are %v", s.LastError, u.Excluded)
+		}
+	}, func(o *pool.Options) {
+		if o.HostID == "h0" {
+			registry = prometheus.NewRegistry()
+			o.Registerer = registry
 		}
 	})
 }
