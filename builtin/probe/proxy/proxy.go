@@ -158,7 +158,7 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 func (k *check) tunnel(ctx context.Context, to target.Target) (net.Conn, error) {
 	if k.via.Protocol == socks4 && to.Name != "" {
 		resolver := cmp.Or[target.Resolver](k.dialer.Resolver, net.DefaultResolver)
-		if addresses, err := resolver.LookupNetIP(ctx, "ip4", to.Name+"."); err == nil && len(addresses) > 0 {
+		if addresses, err := resolver.LookupNetIP(ctx, "ip4", to.Name); err == nil && len(addresses) > 0 {
 			to = target.Target{Addr: addresses[0].Unmap(), Port: to.Port}
 			if err := k.policy.CheckTarget(to); err != nil {
 				return nil, err

@@ -32,8 +32,11 @@ func (p *Policy) Resolve(ctx context.Context, t Target, r Resolver) ([]netip.Add
 			r = net.DefaultResolver
 		}
 		var err error
-		// A dot at the end: the name as it is, without the machine's search domains.
-		if addresses, err = r.LookupNetIP(ctx, "ip", t.Name+"."); err != nil {
+		name := t.Name
+		if name != "localhost" { // which the hosts file has only without a dot
+			name += "." // skips the machine's search domains
+		}
+		if addresses, err = r.LookupNetIP(ctx, "ip", name); err != nil {
 			return nil, err
 		}
 		if len(addresses) == 0 {
