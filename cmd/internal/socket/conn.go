@@ -156,10 +156,17 @@ func (c *Conn) Close() error {
 	c.mu.Unlock()
 	c.in.close()
 	c.out.close()
+	c.notifyHangup()
 	if c.parked.Swap(false) {
 		go c.handler() // the caller may hold locks that the handler needs
 	}
 	return nil
+}
+
+func (c *Conn) notifyHangup() {
+	if notify := c.hangup.Load(); notify != nil {
+		(*notify)()
+	}
 }
 
 func (c *Conn) control(do func(fd int) error) error {

@@ -135,9 +135,7 @@ func poll(fd uintptr) bool {
 func (c *Conn) dispatch(events uint32) {
 	if events&unsureEvents != 0 {
 		c.unsure.Store(true) // before readable, so that a reader that sees one sees both
-		if notify := c.hangup.Load(); notify != nil {
-			(*notify)()
-		}
+		c.notifyHangup()
 	}
 	if events&(unix.EPOLLOUT|unsureEvents) != 0 {
 		c.out.signal()
@@ -153,10 +151,11 @@ func (c *Conn) dispatch(events uint32) {
 }
 
 // OnHangup sets a function that is called whenever HungUp may have become true. It runs on an
-// event loop and must not block.
+// event loop or in Close, and must not block.
 func (c *Conn) OnHangup(notify func()) { c.hangup.Store(&notify) }
 
-// HungUp reports whether the peer has stopped sending, even if data remains to be read.
+// HungUp reports whether c is closed or the peer has stopped sending, even if data remains
+// to be read.
 func (c *Conn) HungUp() bool {
 	if !c.unsure.Load() || !c.acquire() {
 		return c.closed.Load()

@@ -9,14 +9,14 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// Header adds the fields of a response, except Transfer-Encoding, to h. They remain
-// valid after the next read.
+// Header adds the fields of a response, except Transfer-Encoding, to h, which must be
+// empty. They remain valid after the next read.
 func (p *Response) Header(h http.Header) { p.header(h, string(p.text), transferEncoding) }
 
 // header adds the fields as substrings of text, which is a copy of h.text.
 func (h *head) header(to http.Header, text string, omit kind) {
 	substring := func(b []byte) string { return text[cap(h.text)-cap(b):][:len(b)] }
-	values := make([]string, len(h.fields))
+	values, lengths := make([]string, len(h.fields)), uint64(0)
 	for i := range h.fields {
 		f := &h.fields[i]
 		if f.kind == omit || f.kind == transferEncoding {
@@ -25,7 +25,10 @@ func (h *head) header(to http.Header, text string, omit kind) {
 		if len(f.value) > 0 {
 			values[i] = substring(f.value)
 		}
-		if name := http.CanonicalHeaderKey(substring(f.name)); to[name] == nil {
+		// Only a name of the same length can be a repetition, so most need no lookup.
+		name, length := http.CanonicalHeaderKey(substring(f.name)), uint64(1)<<(len(f.name)%64)
+		if lengths&length == 0 || to[name] == nil {
+			lengths |= length
 			to[name] = values[i : i+1 : i+1]
 		} else {
 			to[name] = append(to[name], values[i])

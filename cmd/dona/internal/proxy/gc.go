@@ -24,24 +24,23 @@ type gcTuner struct {
 	ctx     context.Context
 	at      time.Time
 	garbage float64 // bytes since the process started
-	percent int
 }
 
 func (t *gcTuner) adjust() {
 	if t.ctx.Err() != nil {
 		return
 	}
+	// The object is unreachable, so the next collection runs the cleanup.
+	defer runtime.AddCleanup(new(*byte), (*gcTuner).adjust, t)
+	elapsed := time.Since(t.at)
+	if elapsed < time.Second { // a burst of new connections is not a trend
+		return
+	}
 	samples := []runtimemetrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	runtimemetrics.Read(samples)
 	value := func(i int) float64 { return float64(samples[i].Value.Uint64()) }
 	live, garbage := value(0)+value(1), value(2)-value(0)
-	allowance := min((garbage-t.garbage)*gcInterval.Seconds()/max(time.Since(t.at).Seconds(), 0.001), largeHeap)
+	allowance := max(min((garbage-t.garbage)*gcInterval.Seconds()/elapsed.Seconds(), largeHeap), live-largeHeap)
 	t.at, t.garbage = time.Now(), garbage
-	percent := int(min(max(100*max(allowance, live-largeHeap)/(live+1), minGCPercent), maxGCPercent))
-	if change := percent - t.percent; max(change, -change) > t.percent/4 { // a change stops the world
-		debug.SetGCPercent(percent)
-		t.percent = percent
-	}
-	// The object is unreachable, so the next collection runs the cleanup.
-	runtime.AddCleanup(new(*byte), (*gcTuner).adjust, t)
+	debug.SetGCPercent(int(min(max(100*allowance/(live+1), minGCPercent), maxGCPercent)))
 }

@@ -14,9 +14,10 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 )
 
-// hangupWatcher is a socket that reports a departed peer without being read.
-type hangupWatcher interface {
+// pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
+type pollingSocket interface {
 	io.Reader
+	SetReadTimeout(time.Duration)
 	OnHangup(func())
 	HungUp() bool
 }
@@ -27,13 +28,14 @@ type hangupWatcher interface {
 type http1Conn struct {
 	listener *listener
 	conn     net.Conn // with TLS, if it is on
-	socket   hangupWatcher
+	socket   pollingSocket
 	ctx      connContext
 
 	reader   wire.Reader
 	inbound  wire.Inbound
 	request  *http.Request
 	response http1Response
+	started  bool        // the first request has arrived
 	received atomic.Bool // a request is being served and its body has been read
 
 	mu   sync.Mutex
@@ -41,11 +43,10 @@ type http1Conn struct {
 }
 
 // serveHTTP1 closes conn, or returns it for net/http to serve.
-func serveHTTP1(l *listener, conn net.Conn, socket hangupWatcher) (other net.Conn) {
+func serveHTTP1(l *listener, conn net.Conn, socket pollingSocket) (other net.Conn) {
 	c := &http1Conn{listener: l, conn: conn, socket: socket}
 	c.ctx.Context, c.ctx.cancel = context.WithCancel(context.WithoutCancel(l.running))
 	defer c.ctx.cancel()
-	defer context.AfterFunc(l.running, c.ctx.abort)()
 	defer context.AfterFunc(l.draining, c.drain)()
 	c.request = (&http.Request{Header: http.Header{}, RemoteAddr: conn.RemoteAddr().String()}).WithContext(&c.ctx)
 	c.response = http1Response{conn: conn, request: c.request, header: http.Header{}}
@@ -60,10 +61,9 @@ func serveHTTP1(l *listener, conn net.Conn, socket hangupWatcher) (other net.Con
 
 // serve returns the connection for net/http, or nil.
 func (c *http1Conn) serve() net.Conn {
-	arrived := sync.OnceFunc(func() { c.listener.silent.Add(-1) })
-	defer arrived()
+	defer c.markStarted()
 	timeout := c.listener.server.headerTimeout()
-	_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
+	c.socket.SetReadTimeout(timeout)
 	c.reader.Reset(c.socket)
 	if secure, ok := c.conn.(*tls.Conn); ok {
 		// net/http logs a failed handshake, and responds to plaintext HTTP.
@@ -72,7 +72,7 @@ func (c *http1Conn) serve() net.Conn {
 		}
 		c.reader.Reset(secure)
 		c.request.TLS = new(secure.ConnectionState())
-		_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
+		c.socket.SetReadTimeout(timeout)
 	}
 	for {
 		if ordinary, err := c.reader.ReadInbound(&c.inbound, c.request); err != nil {
@@ -80,7 +80,7 @@ func (c *http1Conn) serve() net.Conn {
 		} else if !ordinary {
 			return c.replay()
 		}
-		arrived()
+		c.markStarted()
 		if !c.serveRequest() {
 			return nil
 		}
@@ -92,6 +92,13 @@ func (c *http1Conn) serve() net.Conn {
 	}
 }
 
+func (c *http1Conn) markStarted() {
+	if !c.started {
+		c.started = true
+		c.listener.silent.Add(-1)
+	}
+}
+
 // setIdle sets the state between two requests and the time allowed for leaving it.
 func (c *http1Conn) setIdle(idle bool, timeout time.Duration) {
 	c.mu.Lock()
@@ -99,7 +106,7 @@ func (c *http1Conn) setIdle(idle bool, timeout time.Duration) {
 	if c.idle = idle; idle && c.listener.draining.Err() != nil {
 		timeout = shutdownGrace
 	}
-	_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
+	c.socket.SetReadTimeout(timeout)
 }
 
 // drain gives an idle connection a short time for a request that is already on its way.
@@ -107,14 +114,14 @@ func (c *http1Conn) drain() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.idle {
-		_ = c.conn.SetReadDeadline(time.Now().Add(shutdownGrace))
+		c.socket.SetReadTimeout(shutdownGrace)
 	}
 }
 
 // checkClient cancels the request if the client has left. During an upload, reading the
 // body detects that instead.
 func (c *http1Conn) checkClient() {
-	if c.received.Load() && c.socket.HungUp() {
+	if c.socket.HungUp() && (c.received.Load() || c.listener.running.Err() != nil) {
 		c.ctx.abort()
 	}
 }

@@ -30,6 +30,7 @@ func (*scriptedConn) RemoteAddr() net.Addr            { return &net.TCPAddr{} }
 func (*scriptedConn) SetReadDeadline(time.Time) error { return nil }
 func (*scriptedConn) Close() error                    { return nil }
 func (*scriptedConn) CloseWrite() error               { return nil }
+func (*scriptedConn) SetReadTimeout(time.Duration)    {}
 func (*scriptedConn) OnHangup(func())                 {}
 func (*scriptedConn) HungUp() bool                    { return false }
 

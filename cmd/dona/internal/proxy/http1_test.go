@@ -14,9 +14,10 @@ import (
 // pipeConn is a connection that works with a fake clock.
 type pipeConn struct{ net.Conn }
 
-func (pipeConn) OnHangup(func())   {}
-func (pipeConn) HungUp() bool      { return false }
-func (pipeConn) CloseWrite() error { return nil }
+func (c pipeConn) SetReadTimeout(d time.Duration) { _ = c.SetReadDeadline(time.Now().Add(d)) } // fails only once closed
+func (pipeConn) OnHangup(func())                  {}
+func (pipeConn) HungUp() bool                     { return false }
+func (pipeConn) CloseWrite() error                { return nil }
 
 func TestHTTP1TimeLimits(t *testing.T) {
 	const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"

@@ -70,7 +70,7 @@ func (l *listener) serve(tcp net.Conn) {
 	if l.tls != nil {
 		conn = tls.Server(conn, l.tls)
 	}
-	if watcher, ok := raw.(hangupWatcher); !ok {
+	if watcher, ok := raw.(pollingSocket); !ok {
 		l.silent.Add(-1)
 	} else if conn = serveHTTP1(l, conn, watcher); conn == nil {
 		return
@@ -104,8 +104,16 @@ type clientConn struct {
 }
 
 func (c *clientConn) Write(p []byte) (int, error) {
+	written := 0
+	if conn, ok := c.Conn.(interface{ TryWrite([]byte) (int, error) }); ok { // saves reading the clock
+		var err error
+		if written, err = conn.TryWrite(p); err != nil || written == len(p) {
+			return written, err
+		}
+	}
 	_ = c.SetWriteDeadline(time.Now().Add(c.timeout))
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p[written:])
+	return written + n, err
 }
 
 func (c *clientConn) CloseWrite() error { return closeWrite(c.Conn) }

@@ -30,8 +30,7 @@ type metrics struct {
 	connections      prometheus.Gauge
 	rejected         prometheus.Counter
 
-	mu     sync.Mutex
-	series map[seriesKey]series // saves hashing and validating the labels of each request
+	series sync.Map // by seriesKey; saves hashing and validating the labels of each request
 }
 
 type seriesKey struct {
@@ -45,7 +44,7 @@ type series struct {
 }
 
 func newMetrics(s *Server) *metrics {
-	m := &metrics{registry: prometheus.NewRegistry(), series: map[seriesKey]series{}}
+	m := &metrics{registry: prometheus.NewRegistry()}
 	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), logmetric.Collector())
 	add := promauto.With(m.registry)
 	m.requests = add.NewCounterVec(prometheus.CounterOpts{
@@ -96,14 +95,13 @@ func (s *Server) stale() bool {
 func (m *metrics) observe(w *response, elapsed time.Duration) {
 	service, variant := w.result.Service, w.result.Endpoint.Variant
 	key := seriesKey{service, variant, w.grpcStatus(), w.status}
-	m.mu.Lock()
-	s, known := m.series[key]
+	cached, known := m.series.Load(key)
 	if !known {
-		s.requests = m.requests.WithLabelValues(service, variant, cmp.Or(key.grpcStatus, strconv.Itoa(w.status)))
-		s.duration = m.duration.WithLabelValues(service, variant)
-		m.series[key] = s
+		code := cmp.Or(key.grpcStatus, strconv.Itoa(w.status))
+		cached = &series{m.requests.WithLabelValues(service, variant, code), m.duration.WithLabelValues(service, variant)}
+		m.series.Store(key, cached)
 	}
-	m.mu.Unlock()
+	s := cached.(*series)
 	s.requests.Inc()
 	s.duration.Observe(elapsed.Seconds())
 	if w.result.Reason != "" {
