@@ -142,7 +142,7 @@ func TestStickyInChromium(t *testing.T) {
 		}
 	})
 	visitors := 8
-	if os.Getenv("REPEAT") != "" {
+	if systest.Repeat {
 		visitors = 40 // 200 first visits and 200 returning ones, for about a minute of CPU time
 	}
 	runs := []struct {
