@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -39,6 +40,8 @@ type rig struct {
 	client         *dona.Client
 	proxy          string
 	upstreamTLS    *tls.Config
+
+	plainProxy, tlsProxy string // without and with TLS for clients; both use plaintext endpoints
 }
 
 func newRig(s *sandbox) *rig {
@@ -51,6 +54,12 @@ func newRig(s *sandbox) *rig {
 	s.Write("upstream.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sample.Certificate().Raw})))
 	// Without an upstream timeout, a hang is visible only as waiting or departing callers.
 	s.start("proxy", "dona proxy --identity id-edge --listen %s --upstream-timeout 0 --upstream-ca upstream.pem --upstream-server-name example.com", r.proxy)
+	key, err := x509.MarshalPKCS8PrivateKey(sample.TLS.Certificates[0].PrivateKey)
+	s.must(err)
+	s.Write("upstream.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	r.plainProxy, r.tlsProxy = s.Address(), s.Address()
+	s.start("plain-proxy", "dona proxy --identity id-edge --listen %s --upstream-timeout 0", r.plainProxy)
+	s.start("tls-proxy", "dona proxy --identity id-edge --listen %s --upstream-timeout 0 --tls-cert upstream.pem --tls-key upstream.key", r.tlsProxy)
 	return r
 }
 
@@ -89,6 +98,7 @@ type trial struct {
 	stable, canary *backend
 
 	distinctMethods bool // each gRPC call has a method name of its own
+	plaintext       bool // the endpoints do not use TLS
 }
 
 func (r *rig) newTrial(t *testing.T, service string) *trial {
@@ -128,7 +138,7 @@ func (t *trial) approve() {
 	t.sh("dona rollout approve %s", t.service)
 }
 
-// backend is a registered endpoint that serves HTTP and gRPC over TLS.
+// backend is a registered endpoint that serves HTTP and gRPC.
 type backend struct {
 	server               *httptest.Server
 	fault                fault
@@ -163,7 +173,16 @@ func (t *trial) serve(id string, f fault) *backend {
 		}
 		return nil, nil
 	}}
-	b.server.StartTLS()
+	if t.plaintext {
+		b.server.Config.ConnState = func(conn net.Conn, _ http.ConnState) {
+			if b.rejectTLS.Load() { // the nearest equivalent
+				_ = conn.Close()
+			}
+		}
+		b.server.Start()
+	} else {
+		b.server.StartTLS()
+	}
 	t.Cleanup(func() { _ = b.server.Config.Close() })
 
 	link, disconnect := context.WithCancel(t.rig.Context())

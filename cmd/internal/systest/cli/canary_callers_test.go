@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -46,19 +47,7 @@ var paths = map[string]func(*trial) caller{
 		base := &http.Transport{TLSClientConfig: t.rig.upstreamTLS, MaxIdleConnsPerHost: 64}
 		return t.httpCaller(t.rig.client.Transport(dona.TransportConfig{Base: base}), "https://"+t.service)
 	},
-	"proxy": func(t *trial) caller {
-		t.expose()
-		call := t.httpCaller(&http.Transport{MaxIdleConnsPerHost: 64}, "http://"+t.rig.proxy)
-		return func(ctx context.Context, kind callKind) {
-			if kind != malformed {
-				call(ctx, kind)
-			} else if conn, err := net.Dial("tcp", t.rig.proxy); err == nil {
-				context.AfterFunc(ctx, func() { _ = conn.Close() })
-				fmt.Fprintf(conn, "POST /malformed HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\nzz\r\n", t.service)
-				_, _ = conn.Read(make([]byte, 512))
-			}
-		}
-	},
+	"proxy": func(t *trial) caller { return t.http1Caller(t.rig.proxy, nil) },
 	"grpc": func(t *trial) caller {
 		resolver := donagrpc.Resolver(t.rig.client, donagrpc.Config{})
 		return t.grpcCaller(t.grpc("dona:///"+t.service, credentials.NewTLS(t.rig.upstreamTLS), grpc.WithResolvers(resolver), donagrpc.WithStreams()))
@@ -67,6 +56,41 @@ var paths = map[string]func(*trial) caller{
 		t.expose()
 		return t.grpcCaller(t.grpc(t.rig.proxy, insecure.NewCredentials(), grpc.WithAuthority(t.service)))
 	},
+}
+
+// protocolPaths reach plaintext endpoints through dona proxy, with each client protocol.
+var protocolPaths = map[string]func(*trial) caller{
+	"http1": func(t *trial) caller { return t.http1Caller(t.rig.plainProxy, nil) },
+	"https": func(t *trial) caller { return t.http1Caller(t.rig.tlsProxy, t.rig.upstreamTLS) },
+	"h2c":   func(t *trial) caller { return t.http2Caller("http://" + t.rig.plainProxy) },
+	"h2":    func(t *trial) caller { return t.http2Caller("https://" + t.rig.tlsProxy) },
+}
+
+// http1Caller uses TLS if config is set.
+func (t *trial) http1Caller(proxy string, config *tls.Config) caller {
+	t.expose()
+	scheme, dial := "http://", new(net.Dialer).DialContext
+	if config != nil {
+		scheme, dial = "https://", (&tls.Dialer{Config: config}).DialContext
+	}
+	call := t.httpCaller(&http.Transport{TLSClientConfig: config, MaxIdleConnsPerHost: 64}, scheme+proxy)
+	return func(ctx context.Context, kind callKind) {
+		if kind != malformed {
+			call(ctx, kind)
+		} else if conn, err := dial(ctx, "tcp", proxy); err == nil {
+			context.AfterFunc(ctx, func() { _ = conn.Close() })
+			fmt.Fprintf(conn, "POST /malformed HTTP/1.1\r\nHost: %s\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\nzz\r\n", t.service)
+			_, _ = conn.Read(make([]byte, 512))
+		}
+	}
+}
+
+func (t *trial) http2Caller(base string) caller {
+	t.expose()
+	transport := &http.Transport{TLSClientConfig: t.rig.upstreamTLS.Clone(), Protocols: &http.Protocols{}}
+	transport.Protocols.SetHTTP2(true)
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	return t.httpCaller(transport, base)
 }
 
 func (t *trial) expose() {

@@ -6,7 +6,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -123,6 +126,8 @@ func sharedOutage(t *trial) {
 	t.approve()
 }
 
+var allProtocols = flag.Bool("all-protocols", false, "run each canary scenario over all of protocolPaths instead of one")
+
 func TestCanaryScenarios(t *testing.T) {
 	r := newRig(newSandbox(t))
 	for i, sc := range scenarios {
@@ -133,6 +138,17 @@ func TestCanaryScenarios(t *testing.T) {
 				all.Go(func() {
 					t.Run(name, func(t *testing.T) { sc.run(r.newTrial(t, fmt.Sprintf("%s-%d", name, i)), path) })
 				})
+			}
+			for n, name := range slices.Sorted(maps.Keys(protocolPaths)) {
+				if *allProtocols || n == i%len(protocolPaths) {
+					all.Go(func() {
+						t.Run(name, func(t *testing.T) {
+							trial := r.newTrial(t, fmt.Sprintf("%s-%d", name, i))
+							trial.plaintext = true
+							sc.run(trial, protocolPaths[name])
+						})
+					})
+				}
 			}
 			all.Wait()
 		})
