@@ -53,6 +53,12 @@ func AppendHeader(to []byte, h http.Header) []byte {
 	return to
 }
 
+// An idle connection keeps the storage of its requests, so these limit its memory.
+const (
+	maxInboundHead  = 16 << 10
+	maxInboundLines = 100
+)
+
 // Inbound is reusable storage for the requests that a server reads from one connection.
 type Inbound struct {
 	head head
@@ -62,9 +68,9 @@ type Inbound struct {
 // ReadInbound reads the head of a request to a server into r, whose Header must be
 // empty. It sets the fields that http.ReadRequest does, except Body.
 //
-// It accepts only a strictly valid HTTP/1.1 request for a path, without Upgrade, Expect
-// or Trailer. For any other it returns false and leaves the request buffered for a
-// more general parser. An error means that the connection failed.
+// It accepts only a strictly valid HTTP/1.1 request of ordinary size for a path, without
+// Upgrade, Expect or Trailer. For any other it returns false and leaves the request
+// buffered for a more general parser. An error means that the connection failed.
 func (b *Reader) ReadInbound(in *Inbound, r *http.Request) (ok bool, err error) {
 	text, err := b.head(false)
 	if _, invalid := err.(*Malformed); invalid || err == ErrHeadTooLong { //nolint:errorlint // head wraps neither
@@ -72,10 +78,11 @@ func (b *Reader) ReadInbound(in *Inbound, r *http.Request) (ok bool, err error) 
 	} else if err != nil {
 		return false, err
 	}
-	if ok = in.parse(text, r); !ok {
+	if ok = len(text) <= maxInboundHead && bytes.Count(text, []byte("\n")) <= maxInboundLines && in.parse(text, r); !ok {
 		b.r -= len(text)
 	}
-	in.head.forget()
+	in.head.text = nil // these would keep the Reader's buffer alive
+	clear(in.head.fields)
 	return ok, nil
 }
 
@@ -126,12 +133,4 @@ func (in *Inbound) parseTarget(r *http.Request) bool {
 	var err error
 	r.URL, err = url.ParseRequestURI(target)
 	return err == nil
-}
-
-// forget drops the references to the Reader's buffer, and the storage for a large head.
-func (h *head) forget() {
-	clear(h.fields)
-	if h.text = nil; cap(h.fields) > 64 {
-		h.fields = nil
-	}
 }

@@ -132,7 +132,10 @@ func (p protocol) testExchanges(t *testing.T) {
 			equal(t, fmt.Sprintf("echo of %d bytes from a %T", size, body), got == "200 "+text && !resp.Close, true)
 		}
 	}
-	_, got = fetch("POST", "/body", strings.NewReader(strings.Repeat("x", 300001)))
+	endless, more := io.Pipe()
+	go func() { _, _ = more.Write(make([]byte, 300001)) }() // fails if the transport has closed it
+	_, got = fetch("POST", "/body", endless)
+	systest.Must(t, more.Close())
 	equal(t, "large upload", got, "413 request body too large\n")
 	for query, want := range map[string]string{"": "map[X-Sum:[1]]", "more": "map[X-Late:[2] X-Sum:[1]]"} {
 		hints = ""
