@@ -114,7 +114,7 @@ func (c *client) connect(lease Lease) *way {
 		c.proxyID = lease.ProxyID()
 		c.addLeased(c.proxyID)
 		w.hurried = c.count <= c.s.Limits.Retries && c.routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_STRICT &&
-			c.s.outliers.Distrusts(&c.advice, c.proxyID, c.kind(), c.count == 1)
+			c.s.outliers.Distrusts(&c.advice, c.proxyID, c.kind(), c.count)
 		again := true
 		switch err := c.open(w, true); {
 		case err != nil:

@@ -6,7 +6,8 @@
 // routing in [Routes] and checks the target against its policy. It then picks a proxy or
 // queues for one (package wait), opens or reuses a connection, copies the data and releases
 // the proxy. A request that may have been delivered is retried only if it is idempotent and
-// fully buffered, and a tunnel only if it has carried no more than a TLS ClientHello. Package outlier keeps failing proxies out of rotation.
+// fully buffered, and a tunnel only if it has carried no more than a TLS ClientHello. Package
+// outlier keeps failing proxies out of rotation.
 //
 // Each client connection has one goroutine, and a second while it sends a body. Tunnels run on
 // the event loops of package socket. Every slow step has a timeout, and none calls the host or

@@ -98,6 +98,7 @@ func (t *tunnel) fromClient(data []byte, err error) (taken bool) {
 		if t.sentAt, t.tls = time.Now(), data[0] == recordHandshake && isTLS(data); t.tls {
 			t.hello = copyBuffers.Get().(*[copySize]byte)[:0]
 		}
+		t.w.began = t.sentAt.Add(-t.w.handshake) // the client's delay is not the proxy's latency
 	}
 	if t.hello != nil && err == nil && len(t.hello)+len(data) <= copySize {
 		t.hello = append(t.hello, data...)

@@ -33,7 +33,6 @@ type standing struct {
 // traffic is what one routing has experienced with one kind of traffic.
 type traffic struct {
 	debt    int
-	last    string        // the proxy of the latest success
 	latency time.Duration // moving average of successes
 }
 
@@ -72,6 +71,7 @@ type Advice struct {
 
 	need    marks // of preferred proxies
 	charged bool  // the request has paid failureCost in advance
+	usable  int   // proxies that are not in Avoid
 	traffic
 }
 
@@ -98,7 +98,7 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	defer d.mu.Unlock()
 	rot := d.rotation(routing)
 	t := &rot.traffic[kind]
-	a.Avoid, a.traffic = rot.avoid, *t
+	a.Avoid, a.usable, a.traffic = rot.avoid, rot.members-len(rot.avoid), *t
 	// A web server can pass for a proxy with plain requests, but not with TLS.
 	if kind == Plain && !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration {
 		a.need |= provenMark(Tunnel)
@@ -116,24 +116,21 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	}
 }
 
-// Distrusts reports whether an attempt is likely enough to fail that it should give way to
-// a proven proxy early. It is false if no other proven proxy is known.
-func (d *Detector) Distrusts(a *Advice, proxyID string, kind Kind, first bool) bool {
-	if a.last == "" || a.last == proxyID || !d.Proven(a.last, kind) {
+// Distrusts reports whether a request's nth attempt is likely enough to fail that it should give
+// way to another proxy early.
+func (d *Detector) Distrusts(a *Advice, proxyID string, kind Kind, n int) bool {
+	if a.latency == 0 || n >= a.usable { // nothing is known to work, or no other proxy is left
 		return false
 	}
 	m := d.marksOf(proxyID)
-	if m&provenMark(kind) != 0 {
-		return first && a.debt > waryDebt
-	}
-	return a.debt > 0 || m&failedMark(kind) != 0
+	return a.debt > waryDebt || m&provenMark(kind) == 0 && (a.debt > 0 || m&failedMark(kind) != 0)
 }
 
 // prove records a success that shows that the proxy reaches its target.
 func (d *Detector) prove(res *Result) {
 	d.mark(res.ProxyID, res.Version, provenMark(res.Kind), failedMark(res.Kind))
 	t := &d.entry(res.Routing).traffic[res.Kind]
-	if t.last = res.ProxyID; t.latency == 0 {
+	if t.latency == 0 {
 		t.latency = res.Latency
 	}
 	t.latency += (res.Latency - t.latency) / 8
