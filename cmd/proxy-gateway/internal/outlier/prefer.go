@@ -102,6 +102,7 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	// A web server can pass for a proxy with plain requests, but not with TLS.
 	if kind == Plain && !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration {
 		a.need |= provenMark(Tunnel)
+		a.debt = max(a.debt, rot.traffic[Tunnel].debt) // only tunnels now show how bad the list is
 	}
 	if !first || a.charged {
 		return
