@@ -351,11 +351,8 @@ func TestMostlyBadList(t *testing.T) {
 				}
 			}
 			began, failed := time.Now(), len(waiting)
-			enough := failed * 3 / 4 // the others may have a long backoff
-			if *realTime > 0 {
-				enough = 0
-			}
-			for round := 0; len(waiting) > enough; round++ {
+			// Some have a long backoff, which only the real-time run waits for.
+			for round := 0; len(waiting) > failed*3/4 || *realTime > 0 && metric("ejected_proxies") > 0; round++ {
 				if round == 1000 {
 					t.Fatalf("%d of %d recovered proxies have not returned", len(waiting), failed)
 				}
@@ -364,7 +361,7 @@ func TestMostlyBadList(t *testing.T) {
 				maps.DeleteFunc(waiting, func(p *listedProxy, served int64) bool { return p.served.Load() > served })
 				<-pace
 			}
-			t.Logf("%d of %d recovered proxies returned within %v", failed-len(waiting), failed, time.Since(began).Round(time.Second))
+			t.Logf("%d of %d recovered proxies were used again within %v; %d are still ejected", failed-len(waiting), failed, time.Since(began).Round(time.Second), metric("ejected_proxies"))
 
 			if *realTime > 0 { // a starved machine can time out a dial, which does count against a proxy
 				before := metric("ejections_total")
