@@ -263,10 +263,10 @@ func TestRollingUpdates(t *testing.T) {
 		promoted = canary + "PROMOTE_ALL; update v2; "
 	)
 	runScripts(t, map[string]string{
-		"a new service":       "update v1; up v1; update v1 v2; wait 3; v2 is ROLLING_OUT; audited service.apply 1",
+		"a new service":       "update v1; up v1; update v1 v2; up v2; v2 is HELD: waiting; split v1=10000; audited service.apply 1",
 		"only endpoints":      "up v1; update v2; split v2=0 v1=10000; up v2; split v2=5000 v1=5000",
 		"not automatic":       "auto off; up v1; update v1 v2; up v2; wait 3; v2 is HELD; update v2; split v2=5000 v1=5000; audited service.apply 0",
-		"the weight's limit":  canary + "PROMOTE_STEP; PROMOTE_STEP; v2 is ROLLING_OUT; split v2=2000 v1=8000; up v1; split v2=1666 v1=8334",
+		"the weight's limit":  canary + "PROMOTE_STEP; v2 is ROLLING_OUT; split v2=2000 v1=8000; up v1; split v2=1666 v1=8334",
 		"a promotion":         promoted + "split v2=2000 v1=8000; up v2 v2 v2; wait 90; v1 is STANDBY PROMOTED: rolling update; split v2=5000 v1=5000; down v1; split v2=10000 v1=0; wait 3; v1 is RETIRED PROMOTED stop",
 		"it never starts":     first + "update v1 v2; wait 590; v2 is ROLLING_OUT; wait 20; v2 is QUARANTINED ROLLED_BACK stop",
 		"a revert":            canary + "update v1; split v2=0 v1=10000; audited rollout.abort 1; update v1 v2; wait 3; v2 is ROLLING_OUT",
