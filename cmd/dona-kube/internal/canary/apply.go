@@ -35,7 +35,7 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 		}
 	}
 	for i, p := range plans {
-		for _, pod := range p.open {
+		for _, pod := range p.open { // not conditional, because the kubelet often updates a new pod
 			condition := object{"type": gate, "status": corev1.ConditionTrue, "lastTransitionTime": metav1.Now()}
 			note(patch(ctx, c.core, pod, "pods", "status", object{"status": object{"conditions": []any{condition}}}))
 		}

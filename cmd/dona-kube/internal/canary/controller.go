@@ -53,7 +53,7 @@ type Controller struct {
 // New returns a controller that adds its pods and problems to index.
 func New(config *rest.Config, bindings discovery.Bindings, variantLabel string, index *discovery.Index, log *slog.Logger) (*Controller, error) {
 	config = index.WaitForAPI(config)
-	config.QPS = -1 // writes are sequential, and a scale-up must not wait for a rate limit
+	config.QPS = -1 // writes are sequential in each namespace, and a scale-up must not wait for a rate limit
 	core, coreErr := discovery.NewClient(config, corev1.SchemeGroupVersion, corev1.AddToScheme)
 	apps, appsErr := discovery.NewClient(config, appsv1.SchemeGroupVersion, appsv1.AddToScheme)
 	for _, name := range bindings.Namespaces() {
@@ -105,6 +105,8 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	answers := c.answers
 	c.mu.Unlock()
 	requests := map[string]*donav1.SyncVariantsRequest{}
+	var writes sync.WaitGroup
+	failures := make(chan string, len(workloads))
 	for name, all := range workloads {
 		plans, endpoints := make([]plan, len(all)), map[string]discovery.GatedPod{}
 		for i, w := range all {
@@ -123,9 +125,14 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 			}
 		}
 		c.index.SetGated(name, endpoints)
-		if err := c.apply(ctx, configMaps[name], all, plans); err != nil {
-			problems = append(problems, "namespace "+name+": "+err.Error())
-		}
+		writes.Go(func() {
+			if err := c.apply(ctx, configMaps[name], all, plans); err != nil {
+				failures <- "namespace " + name + ": " + err.Error()
+			}
+		})
+	}
+	for writes.Wait(); len(failures) > 0; {
+		problems = append(problems, <-failures)
 	}
 	slices.Sort(problems)
 	c.index.SetGatedProblems(problems)

@@ -70,19 +70,31 @@ func (c *cluster) startFakeKubelet() *fakeKubelet {
 		ready: map[string]map[types.UID]bool{}, fewest: map[string]int{}, frozen: map[string]bool{},
 	}
 	ctx := c.Context()
-	sync := func(object any) { // the resync repeats a write that failed
-		switch p, status := object.(*corev1.Pod), k.observe(object.(*corev1.Pod)); {
-		case p.DeletionTimestamp != nil:
-			client.Delete().Namespace(p.Namespace).Resource("pods").Name(p.Name).Param("gracePeriodSeconds", "0").Do(ctx)
-		case status != "":
-			client.Patch(types.StrategicMergePatchType).Namespace(p.Namespace).Resource("pods").Name(p.Name).SubResource("status").Body([]byte(status)).Do(ctx)
+	var written sync.Map // the resource versions that were acted on
+	update := func(object any) {
+		p := object.(*corev1.Pod)
+		status := k.observe(p)
+		if status == "" && p.DeletionTimestamp == nil {
+			return
 		}
+		if _, done := written.LoadOrStore(p.ResourceVersion, true); done {
+			return
+		}
+		req := client.Delete().Param("gracePeriodSeconds", "0")
+		if p.DeletionTimestamp == nil {
+			req = client.Patch(types.StrategicMergePatchType).SubResource("status").Body([]byte(status))
+		}
+		go func() {
+			if req.Namespace(p.Namespace).Resource("pods").Name(p.Name).Do(ctx).Error() != nil {
+				written.Delete(p.ResourceVersion) // the resync tries again
+			}
+		}()
 	}
 	var informer cache.Controller
 	k.pods, informer = cache.NewInformerWithOptions(cache.InformerOptions{
 		ListerWatcher: cache.NewFilteredListWatchFromClient(client, "pods", metav1.NamespaceAll, func(o *metav1.ListOptions) { o.LabelSelector = "simulated" }),
 		ObjectType:    new(corev1.Pod), ResyncPeriod: time.Second,
-		Handler: cache.ResourceEventHandlerFuncs{AddFunc: sync, UpdateFunc: func(_, next any) { sync(next) }},
+		Handler: cache.ResourceEventHandlerFuncs{AddFunc: update, UpdateFunc: func(_, next any) { update(next) }},
 	})
 	go informer.RunWithContext(ctx)
 	return k
@@ -117,10 +129,10 @@ func (k *fakeKubelet) observe(p *corev1.Pod) string {
 		k.ips[p.UID] = k.lastIP
 	}
 	status := map[bool]string{true: "True", false: "False"}
-	return fmt.Sprintf(`{"status": {"phase": "Running", "podIP": %q, "startTime": %[2]q,
+	return fmt.Sprintf(`{"metadata": {"resourceVersion": %[7]q}, "status": {"phase": "Running", "podIP": %[1]q, "startTime": %[2]q,
 		"conditions": [{"type": "ContainersReady", "status": %[3]q}, {"type": "Ready", "status": %[4]q, "lastTransitionTime": %[2]q}],
 		"containerStatuses": [{"name": "app", "ready": %[5]t, "restartCount": %[6]d}]}}`,
-		k.ips[p.UID], p.CreationTimestamp.UTC().Format(time.RFC3339), status[running], status[ready], running, restarts)
+		k.ips[p.UID], p.CreationTimestamp.UTC().Format(time.RFC3339), status[running], status[ready], running, restarts, p.ResourceVersion)
 }
 
 // An app is the Deployment web in a namespace, and the service that has the namespace's name.
@@ -226,6 +238,7 @@ func (a app) awaitPods(pattern string) {
 func (a app) awaitComplete(tag string) {
 	a.Helper()
 	var n int32
+	a.awaitPods(tag + ` \d+/\d+`) // first, because this needs no API call
 	a.await("the update to end", func() (bool, any) {
 		d := a.deployment()
 		n = *d.Spec.Replicas

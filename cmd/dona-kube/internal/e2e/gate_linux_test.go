@@ -111,8 +111,13 @@ func TestOneDeployment(t *testing.T) {
 	}
 	stage := func(title string, steps map[string]func(app)) {
 		var running sync.WaitGroup
+		slots := make(chan struct{}, 10) // more would only slow each other down
 		for name, step := range steps {
-			running.Go(func() { t.Run(title+"/"+name, func(t *testing.T) { step(root.in(t, name)) }) })
+			slots <- struct{}{}
+			running.Go(func() {
+				defer func() { <-slots }()
+				t.Run(title+"/"+name, func(t *testing.T) { step(root.in(t, name)) })
+			})
 		}
 		if running.Wait(); t.Failed() {
 			t.FailNow()
