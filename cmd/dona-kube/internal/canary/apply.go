@@ -35,8 +35,8 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 		}
 	}
 	for i, p := range plans {
-		for _, pod := range p.open { // not conditional, because the kubelet often updates a new pod
-			condition := object{"type": gate, "status": corev1.ConditionTrue, "lastTransitionTime": metav1.Now()}
+		for _, pod := range p.open {
+			condition := object{"type": gate, "status": corev1.ConditionTrue} // without a time, a repetition changes nothing
 			note(patch(ctx, c.core, pod, "pods", "status", object{"status": object{"conditions": []any{condition}}}))
 		}
 		for _, r := range p.scale {

@@ -144,7 +144,7 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	}
 	record, e := recordHeld, event{corev1.EventTypeNormal, "CanaryStarted", name + " is held until its rollout ends; see dona rollout status " + w.service}
 	switch status := host.statusOf(w.request(stable[0], &current)); {
-	case status == nil, status.State == donav1.VariantStatus_STATE_UNKNOWN && status.Automatic:
+	case status.GetState() == donav1.VariantStatus_STATE_UNSPECIFIED, status.State == donav1.VariantStatus_STATE_UNKNOWN && status.Automatic:
 		record = cmp.Or(current.record, recordHeld)
 	case status.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED && status.State == donav1.VariantStatus_STATE_SERVING && status.Automatic:
 		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted"}

@@ -47,6 +47,11 @@ func editPod(edits ...string) event {
 	return func(x *Index) { x.podChanged(meta(podYAML), meta(podYAML, edits...)) }
 }
 
+func gated(p GatedPod) event {
+	p.Variant = "hash"
+	return func(x *Index) { x.SetGated("shop", map[string]GatedPod{"u1": p}) }
+}
+
 func TestEndpoints(t *testing.T) {
 	const serving = "web 192.0.2.1:80 v1 eu"
 	plain, twoPorts := putSlice(), putSlice("80}", "80}, {name: admin, port: 81}")
@@ -56,6 +61,13 @@ func TestEndpoints(t *testing.T) {
 		want, problem string
 	}{
 		"ready":               {[]event{plain}, serving, ""},
+		"gated":               {[]event{putSlice("true", "false"), gated(GatedPod{Healthy: true})}, "web 192.0.2.1:80 hash eu", ""},
+		"gated and hidden":    {[]event{putSlice("true", "false"), gated(GatedPod{Healthy: true, Hidden: true})}, "", ""},
+		"hidden again":        {[]event{putSlice("true", "false"), gated(GatedPod{Healthy: true}), gated(GatedPod{Healthy: true, Hidden: true})}, "web 192.0.2.1:80 hash eu", ""},
+		"gated and leaving":   {[]event{putSlice("true", "false"), gated(GatedPod{Healthy: true}), gated(GatedPod{Leaving: true})}, "web 192.0.2.1:80 hash eu draining stopped", ""},
+		"crash loop":          {[]event{putSlice("true", "false"), gated(GatedPod{CrashLoop: true})}, "web 192.0.2.1:80 hash eu failed", ""},
+		"orphaned":            {[]event{editPod("variant: v1", ""), gated(GatedPod{}), plain, func(x *Index) { x.SetGated("shop", map[string]GatedPod{}) }}, "web 192.0.2.1:80 hash eu", ""},
+		"gates not loaded":    {[]event{plain, func(x *Index) { x.SetGated("shop", nil) }, editPod("variant: v1", "")}, serving, ""},
 		"no conditions":       {[]event{putSlice("ready: true", "")}, serving, ""},
 		"starting":            {[]event{putSlice("true", "false")}, "", ""},
 		"published not ready": {[]event{putSlice("true", "true, serving: false")}, "", ""},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -97,4 +98,50 @@ func (s *sandbox) peakMB(p process) (mb float64) {
 	_, err = fmt.Sscan(value, &kib)
 	s.check(err)
 	return kib * 1024 / 1e6
+}
+
+// BenchmarkGatedPods measures the controller's memory with --canary and 5,000 pods of one
+// Deployment, and checks that it then makes no API writes.
+func BenchmarkGatedPods(b *testing.B) {
+	const size = 5000
+	r := install(b, false)
+	r.enableCanaries("large")
+	a := app{release: r, name: "large"}
+	a.expose()
+	r.create(a.deployments(), strings.Replace(gatedDeployment, "replicas: 4", "replicas: 0", 1))
+	var sets appsv1.ReplicaSetList
+	r.await("the ReplicaSet", func() (bool, any) {
+		r.api(http.MethodGet, "/apis/apps/v1/namespaces/large/replicasets", "", &sets)
+		return len(sets.Items) > 0, nil
+	})
+	owner := sets.Items[0]
+
+	r.manager.stop(os.Kill) // it would reconcile the whole service for each pod
+	a.scale(size)
+	r.patch("/apis/apps/v1/namespaces/large/replicasets/"+owner.Name, fmt.Sprintf(`{"spec": {"replicas": %d}}`, size))
+	for i := range size {
+		p := new(corev1.Pod)
+		r.api(http.MethodPost, "namespaces/large/pods", fmt.Sprintf(`metadata:
+  name: web-%d
+  labels: {app: web, simulated: "yes", pod-template-hash: %q}
+  annotations: {note: %s}
+  ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: %s, uid: %s, controller: true}]
+spec: {nodeName: node, %s, containers: [{name: app, image: app}]}`, i, owner.Labels["pod-template-hash"], strings.Repeat("x", 2000), owner.Name, owner.UID, gateLine), p)
+		r.assignIP(p)
+		r.patch(podPath(p)+"/status", fmt.Sprintf(`{"status": {"phase": "Running", "podIP": %q, "conditions": [
+			{"type": "Ready", "status": "True"}, {"type": "ContainersReady", "status": "True"}, {"type": "dodona/promoted", "status": "True"}]}}`, p.Status.PodIP))
+	}
+	r.startManager()
+	var peak float64
+	for range 2 { // the second start also reads the hosts' copy
+		r.startController()
+		a.awaitService("all endpoints", func(s *donav1.StatusReply) bool { return len(s.Config.Endpoints) == size })
+		r.awaitNoWrites(1)
+		peak = max(peak, r.peakMB(r.controller))
+		r.controller.stop(syscall.SIGTERM)
+	}
+	if b.ReportMetric(peak, "peak-MB"); peak >= 150 {
+		b.Errorf("the controller's peak RSS is %.0f MB, want under 150", peak)
+	}
+	b.ReportMetric(0, "ns/op")
 }
