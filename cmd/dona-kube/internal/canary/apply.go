@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-const writeTimeout = 10 * time.Second
+const writeTimeout = 30 * time.Second
 
 type object = map[string]any
 
