@@ -17,6 +17,7 @@ func TestInvalidOptions(t *testing.T) {
 		"--name a/b":              "--name",
 		"--variant-label a=b":     "label key",
 		"--token-file token":      "requires --ca-file",
+		"ungate":                  "requires --bind",
 		"purge checkout":          "unknown command",
 		"purge --bind shop/order": "all services",
 	} {

@@ -34,3 +34,25 @@ func TestSyncRejectsBadInput(t *testing.T) {
 		t.Error("a rejected request changed the store")
 	}
 }
+
+func TestSyncVariantsRejectsBadInput(t *testing.T) {
+	e := newEdge(t)
+	before := e.written()
+	type request = donav1.SyncVariantsRequest
+	for field, change := range map[string]func(*request){
+		"source":       func(r *request) { r.Source = "a/b" },
+		"service":      func(r *request) { r.Service = "" },
+		"revision":     func(r *request) { r.Revision = strings.Repeat("x", 513) },
+		"stable.name":  func(r *request) { r.Stable = nil },
+		"canary.name":  func(r *request) { r.Canary.Name = "v1" },
+		"canary.image": func(r *request) { r.Canary.Image = "a\nb" },
+	} {
+		req := &request{Source: "k1", Service: "web", Stable: &donav1.SyncedVariant{Name: "v1"}, Canary: &donav1.SyncedVariant{Name: "v2"}}
+		change(req)
+		_, err := donav1.NewEndpointSyncClient(e.conn).SyncVariants(ctx(t), req)
+		refused(t, field, err, codes.InvalidArgument, field)
+	}
+	if e.written() != before {
+		t.Error("a rejected request changed the store")
+	}
+}
