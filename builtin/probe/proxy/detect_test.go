@@ -29,7 +29,7 @@ func detect(t *testing.T, s *proxytest.Server, hint controlplanev1.Proxy_Protoco
 	t.Helper()
 	req.Proxy = s.Proxy()
 	req.Proxy.Protocol, req.Proxy.ProtocolHint = hint, true
-	r, text := run(t, s, proxy.Config{ProxyTLS: &reach.TLS{SkipVerify: true}}, 2*time.Minute, req)
+	r, text := run(t, s, proxy.Config{ProxyTLS: &reach.TLS{SkipVerify: true}, ProxyTimeoutMs: 60_000}, 2*time.Minute, req)
 	return strings.TrimSuffix(text+" "+strings.TrimPrefix(r.GetProtocol().String(), "PROTOCOL_"), " UNSPECIFIED")
 }
 
