@@ -115,6 +115,15 @@ func TestEgressCheckPrecedesFirstUse(t *testing.T) {
 	}
 }
 
+func TestExtractionSkipsExcludedProxies(t *testing.T) {
+	c, ids := onEmbedded(t, admissionDocument("", checkedRouting, plainRouting), 3)
+	c.during(time.Minute, failing(aim, ids[:2]...))
+	resp, err := c.p.Extract(c.ctx, "test", &controlplanev1.ExtractRequest{IdempotencyKey: "k", Routing: "site", Count: 3})
+	if err != nil || len(resp.Proxies) != 1 || resp.Proxies[0].Proxy.ProxyId != ids[2] || resp.Shortfall != 2 {
+		t.Fatalf("got %v, %v; want only %s", resp, err, ids[2])
+	}
+}
+
 func TestExclusionIsVisible(t *testing.T) {
 	var registry *prometheus.Registry
 	onEachStore(t, admissionDocument("", checkedRouting, plainRouting), func(t *testing.T, c *clinic) {

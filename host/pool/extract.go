@@ -249,7 +249,7 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 			return err
 		}
 		for _, s := range proxies {
-			if !matches(s) {
+			if !matches(s) || slices.Contains(s.DeniedRoutings, x.req.Routing) {
 				continue
 			}
 			if err := x.give(tx, u, s, until, out); err != nil {

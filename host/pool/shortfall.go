@@ -28,7 +28,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 	now := tx.Now()
 	next := &statev1.Want{
 		Count: uint32(x.short), UntilMs: now.Add(shortfallFor).UnixMilli(),
-		Labels: x.req.Labels, Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
+		Routing: x.req.Routing, Labels: x.req.Labels, Upstreams: x.searched, Protocol: x.req.Protocol, MinRemainingMs: x.req.MinRemaining.AsDuration().Milliseconds(),
 	}
 	wants := slices.DeleteFunc(have.Wants, func(o *statev1.Want) bool {
 		same := x.matches(o)
@@ -44,7 +44,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 // matches reports whether a reservation is for the same kind of proxy.
 func (x *extraction) matches(w *statev1.Want) bool {
 	return w.Protocol == x.req.Protocol && w.MinRemainingMs == x.req.MinRemaining.AsDuration().Milliseconds() &&
-		slices.Equal(w.Upstreams, x.searched) && maps.Equal(w.Labels, x.req.Labels)
+		w.Routing == x.req.Routing && slices.Equal(w.Upstreams, x.searched) && maps.Equal(w.Labels, x.req.Labels)
 }
 
 // releaseReservation subtracts the extracted proxies from the reservation of an
@@ -98,7 +98,7 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 }
 
 func (w *want) fits(p *statev1.ProxyState) bool {
-	return p.State == ownership.Available && p.UsableMs > w.now+w.MinRemainingMs &&
+	return p.State == ownership.Available && p.UsableMs > w.now+w.MinRemainingMs && !slices.Contains(p.DeniedRoutings, w.Routing) &&
 		(w.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED || w.Protocol == protocolOf(p))
 }
 

@@ -1236,6 +1236,7 @@ type Want struct {
 	Protocol       v1.Proxy_Protocol      `protobuf:"varint,4,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"` // UNSPECIFIED = any
 	MinRemainingMs int64                  `protobuf:"varint,5,opt,name=min_remaining_ms,json=minRemainingMs,proto3" json:"min_remaining_ms,omitempty"`
 	Labels         map[string]string      `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Routing        string                 `protobuf:"bytes,7,opt,name=routing,proto3" json:"routing,omitempty"` // proxies that it excludes do not qualify
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1310,6 +1311,13 @@ func (x *Want) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *Want) GetRouting() string {
+	if x != nil {
+		return x.Routing
+	}
+	return ""
 }
 
 // pool/extraction/<id>; index pool/extractions, by created_ms.
@@ -1696,14 +1704,15 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\tShortfall\x12\x18\n" +
 	"\x05count\x18\x01 \x01(\rB\x02\x18\x01R\x05count\x12\x1d\n" +
 	"\buntil_ms\x18\x02 \x01(\x03B\x02\x18\x01R\auntilMs\x12$\n" +
-	"\x05wants\x18\x03 \x03(\v2\x0e.state.v1.WantR\x05wants\"\xab\x02\n" +
+	"\x05wants\x18\x03 \x03(\v2\x0e.state.v1.WantR\x05wants\"\xc5\x02\n" +
 	"\x04Want\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12\x1c\n" +
 	"\tupstreams\x18\x03 \x03(\tR\tupstreams\x12;\n" +
 	"\bprotocol\x18\x04 \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\x12(\n" +
 	"\x10min_remaining_ms\x18\x05 \x01(\x03R\x0eminRemainingMs\x122\n" +
-	"\x06labels\x18\x06 \x03(\v2\x1a.state.v1.Want.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\x06 \x03(\v2\x1a.state.v1.Want.LabelsEntryR\x06labels\x12\x18\n" +
+	"\arouting\x18\a \x01(\tR\arouting\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcf\x01\n" +
