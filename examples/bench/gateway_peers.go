@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/elazarl/goproxy"
-
-	"github.com/dodona-project/dodona/host/loopback"
 )
 
 const referenceEnv = "DODONA_BENCH_REFERENCE"
@@ -22,18 +20,13 @@ const referenceEnv = "DODONA_BENCH_REFERENCE"
 // Every proxy leads to the same upstream proxies in turn, has as many threads as it takes
 // by itself, and keeps as many connections to them as there are clients.
 
-func (s *stage) startOurs(address string) (pid int, stop func(), err error) {
+func (s *stage) startGateway(id, address, admin string) (pid int, stop func(), err error) {
 	config, err := s.file("gateway.yaml", "controlPlane: {tls: {mode: disabled}}\ngateway:\n  upstreams: {allow: [loopback]}\n  limits: {drain: 1s}\n")
 	if err != nil {
 		return 0, nil, err
 	}
-	if s.metrics == "" {
-		if s.metrics, err = loopback.Free(); err != nil {
-			return 0, nil, err
-		}
-	}
-	return s.program("proxy-gateway", s.dir+"/proxy-gateway", "-control-plane", s.host, "-cluster-id", "bench", "-worker-id", "gw", "-instance-id", fmt.Sprint("gw-", time.Now().UnixNano()),
-		"-config", config, "-listen", address, "-admin-listen", s.metrics)
+	return s.program(id, s.dir+"/proxy-gateway", "-control-plane", s.host, "-cluster-id", "bench", "-worker-id", id, "-instance-id", fmt.Sprint("gw-", time.Now().UnixNano()),
+		"-config", config, "-listen", address, "-admin-listen", admin)
 }
 
 func (s *stage) startHAProxy(address string) (pid int, stop func(), err error) {

@@ -63,8 +63,8 @@ func newStage() (s *stage, err error) {
 	return s, nil
 }
 
-// startGateways starts every process of the gateway job.
-func (s *stage) startGateways() (err error) {
+// startUpstreams starts the upstream proxies, the load generator, a host and a checker.
+func (s *stage) startUpstreams() (err error) {
 	if err := os.Chmod(s.dir, 0o755); err != nil { // Squid is another user
 		return err
 	}
@@ -79,11 +79,19 @@ func (s *stage) startGateways() (err error) {
 	if s.clients, err = startReaders(loadEnv, "1"); err != nil {
 		return err
 	}
-	if err := s.startPlane(); err != nil {
+	return s.startPlane()
+}
+
+// startGateways starts every process of the gateway job.
+func (s *stage) startGateways() (err error) {
+	if err := s.startUpstreams(); err != nil {
+		return err
+	}
+	if s.metrics, err = loopback.Free(); err != nil {
 		return err
 	}
 	s.proxies = []*contender{
-		{name: "Dodona", start: s.startOurs},
+		{name: "Dodona", start: func(address string) (int, func(), error) { return s.startGateway("gw", address, s.metrics) }},
 		{name: "HAProxy", start: s.startHAProxy},
 		{name: "Squid", start: s.startSquid},
 		{name: "net/http + goproxy", start: s.startReference},

@@ -101,6 +101,7 @@ var jobs = append([]job{
 	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
 	{"svid", "validating a CSR and issuing an SVID, P-256", only(svidJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
+	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"rollout", "simulated canary rollouts with each error gate", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},
