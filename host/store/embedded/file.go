@@ -26,11 +26,16 @@ type file struct {
 	unlock    func() error
 	space     *space        // nil unless a host runs on the file
 	logCheck  *logCheck     // deferred verification, until Open starts it
+	touched   int64         // bytes of pages written since the mapping was last released
 	syncs     atomic.Uint64 // commits that reached the disk, for tests
 }
 
 // growth is the least by which the file is made longer, as bbolt does.
 const growth = 16 << 20
+
+// releaseAfter limits how much of the file stays in the resident set. Records are read
+// from memory, so only commits and log reads use bbolt's mapping.
+const releaseAfter = 8 << 20
 
 // For estimating how much a commit adds to the file.
 const pageSize, treeDepth = 4096, 6
@@ -75,6 +80,11 @@ func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) 
 	f.syncs.Add(1)
 	f.head, f.persisted = w.head, target.withoutTail()
 	f.recordPages()
+	stats := tx.Stats()
+	if f.touched += stats.GetPageAlloc(); f.touched > releaseAfter {
+		f.touched = 0
+		releaseMapping(f.db.Info().Data, f.size())
+	}
 	return w.heads, nil
 }
 
