@@ -15,6 +15,11 @@ type scopeWatcher interface {
 	WatchScopes(ctx context.Context) *store.Changes
 }
 
+// importer is a Plane that adds targets in bulk. Its tasks are reconciled afterwards.
+type importer interface {
+	Importing() bool
+}
+
 // syncState is what a scope's tasks were last reconciled with.
 type syncState struct {
 	version uint64
@@ -38,7 +43,10 @@ func (b *Broker) watchPlanes(ctx context.Context) {
 func (b *Broker) sync(ctx context.Context, all bool) (err error) {
 	b.syncMu.Lock()
 	defer b.syncMu.Unlock()
-	for name := range b.o.Planes {
+	for name, plane := range b.o.Planes {
+		if p, ok := plane.(importer); ok && !all && p.Importing() {
+			continue
+		}
 		if failed := b.syncPlane(ctx, name, all); failed != nil {
 			b.changes[name].Invalidate()
 			err = errors.Join(err, failed)

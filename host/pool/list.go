@@ -180,6 +180,9 @@ const listAtOnce = 500
 // does what is left. record, which may be nil, is called in each; first says in which.
 // If the upstream becomes full, its proxies are still refreshed before the error is returned.
 func (p *Pool) List(ctx context.Context, upstream string, listed []Listed, ttl time.Duration, record func(tx store.Tx, first bool, added uint32) error) (added, refreshed uint32, err error) {
+	if len(listed) > bulkSize {
+		defer p.bulk.begin()()
+	}
 	first := true
 	var full error
 	for some := range slices.Chunk(sortedByID(upstream, listed), listAtOnce) {

@@ -105,6 +105,7 @@ type Pool struct {
 	shared    sharedSet
 	starved   starvation
 	traffic   trafficBuffer
+	bulk      bulkImport
 
 	mu     sync.Mutex
 	silent map[string]silence // workers that are not heard of; the sweep's
