@@ -143,7 +143,9 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Tri
 			late = d.config.MaxDuration
 		}
 		if !r.onTrial && (retryable && kind == r.kind || overdue >= late) {
-			r.onTrial, rot.skip = true, trialSpacing-1
+			if r.onTrial, rot.skip = true, trialSpacing-1; rot.traffic[kind].debt > waryDebt {
+				rot.skip *= 3 // untried proxies are the better prospects
+			}
 			return Trial{k}
 		}
 	}

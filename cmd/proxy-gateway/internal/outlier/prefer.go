@@ -5,6 +5,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
+	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
 // A proxy is proven for a kind of traffic while its latest result was a success. Requests
@@ -33,6 +34,7 @@ type standing struct {
 // traffic is what one routing has experienced with one kind of traffic.
 type traffic struct {
 	debt    int
+	reached target.Target // by the latest request, if it succeeded
 	latency time.Duration // moving average of successes
 }
 
@@ -69,26 +71,27 @@ func (d *Detector) Doubt(proxyID string, version uint32, kind Kind) {
 type Advice struct {
 	Avoid map[string]bool // ejected and banned proxies, never all; read-only
 
-	need    marks // of preferred proxies
+	need    marks // that preferred proxies have
+	lack    marks // that they do not have
 	charged bool  // the request has paid failureCost in advance
 	usable  int   // proxies that are not in Avoid
 	traffic
 }
 
 // Selective reports whether some proxies are preferred.
-func (a *Advice) Selective() bool { return a.need != 0 }
+func (a *Advice) Selective() bool { return a.need|a.lack != 0 }
 
 // Latency is the routing's usual time to a response, or 0 if nothing has failed recently.
 func (a *Advice) Latency() time.Duration { return a.latency }
 
 // Prefers reports whether a proxy is among the preferred ones.
 func (d *Detector) Prefers(a *Advice, proxyID string) bool {
-	return d.marksOf(proxyID)&a.need == a.need
+	return d.marksOf(proxyID)&(a.need|a.lack) == a.need
 }
 
 // Advise updates a before a pick. The caller must pass a to Record.
 func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, retryable bool) {
-	if a.need = 0; !first {
+	if a.need, a.lack = 0, 0; !first {
 		a.need = provenMark(kind)
 	}
 	if !d.tracking.Load() {
@@ -102,7 +105,7 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	// A web server can pass for a proxy with plain requests, but not with TLS.
 	if kind == Plain && !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration {
 		a.need |= provenMark(Tunnel)
-		a.debt = max(a.debt, rot.traffic[Tunnel].debt) // only tunnels now show how bad the list is
+		a.debt = maxDebt // they no longer meet the bad proxies, so their own debt understates the risk
 	}
 	if !first || a.charged {
 		return
@@ -112,6 +115,9 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	case t.debt <= maxDebt && retryable:
 		// Otherwise every request would qualify until the first of them timed out.
 		t.debt, a.charged = t.debt+failureCost, true
+		if a.need == 0 { // round robin could keep landing on proven ones
+			a.lack = provenMark(kind)
+		}
 	default:
 		a.need |= provenMark(kind)
 	}
@@ -131,7 +137,7 @@ func (d *Detector) Distrusts(a *Advice, proxyID string, kind Kind, n int) bool {
 func (d *Detector) prove(res *Result) {
 	d.mark(res.ProxyID, res.Version, provenMark(res.Kind), failedMark(res.Kind))
 	t := &d.entry(res.Routing).traffic[res.Kind]
-	if t.latency == 0 {
+	if t.reached = res.Target; t.latency == 0 {
 		t.latency = res.Latency
 	}
 	t.latency += (res.Latency - t.latency) / 8
@@ -145,7 +151,7 @@ func (d *Detector) disprove(res *Result, f *Failure, kind Kind, now time.Time) (
 	}
 	d.record(f, now)
 	rot := d.entry(res.Routing)
-	if f.Stage == controlplanev1.Outcome_STAGE_TUNNEL && f.Class == controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL && f.key() != res.Trial.key {
+	if f.Stage == controlplanev1.Outcome_STAGE_TUNNEL && f.Class == controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL {
 		rot.impostor = now
 	}
 	if t := &rot.traffic[kind]; !d.Proven(f.ProxyID, kind) {

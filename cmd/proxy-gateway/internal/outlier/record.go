@@ -84,25 +84,31 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.config.Now()
+	t := &d.entry(res.Routing).traffic[res.Kind]
 	if res.Advice.charged {
-		d.entry(res.Routing).traffic[res.Kind].debt -= failureCost
+		t.debt -= failureCost
 		res.Advice.charged = false
 	}
 	for _, f := range res.Failures {
 		f.Verdict, f.lost = controlplanev1.Outcome_VERDICT_INCONCLUSIVE, res.ProxyID == ""
 		confirmed := f.Cause == Proxy || res.ProxyID != "" && res.Target == f.Target
 		switch {
-		case f.Cause == Unrelated, !confirmed && res.followsTarget(&f):
+		case f.Cause == Unrelated:
+		case !confirmed && res.followsTarget(&f):
+			// None is blamed. But if the target has just worked, the next retries must not
+			// prefer the same proxies.
+			if (t.debt > 0 || res.Advice.debt > 0) && f.Target == t.reached {
+				d.disprove(res, &f, res.Kind, now)
+			}
 		case f.key() == res.Trial.key:
 			if f.lost {
 				d.entry(res.Routing).skip = failureCost + lossCost
 			}
-			d.disprove(res, &f, res.Kind, now)
 			d.exclude(res.Routing, &f, res.Kind, now)
 		case confirmed:
 			d.strike(res, &f, res.Kind, 1, now)
 		default:
-			if t := &d.entry(res.Routing).traffic[res.Kind]; t.debt > waryDebt/2 && !d.Proven(f.ProxyID, res.Kind) {
+			if t.debt > waryDebt/2 && !d.Proven(f.ProxyID, res.Kind) {
 				t.debt = min(t.debt+lossCost, 2*maxDebt) // the next request must not wait for a confirmation
 			}
 			d.suspect(f, res.Kind, now)
@@ -118,6 +124,8 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 			d.prove(res)
 		}
 		failures = append(failures, d.confirm(res, now)...)
+	} else if len(res.Failures) > 1 {
+		t.reached = target.Target{}
 	}
 	restored = d.endTrial(res, now)
 	d.prune(now)
