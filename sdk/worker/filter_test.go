@@ -29,13 +29,9 @@ func TestPickIf(t *testing.T) {
 				for _, x := range list {
 					x.Capacity = 1
 				}
-				list[0].DeniedRoutings = []string{"all"}
 				accepted := []string{list[40].ProxyId, list[41].ProxyId, list[55].ProxyId, list[70].ProxyId}
 				_, w := serving(t, []*controlplanev1.Routing{r}, list)
 				found := w.View().Route(&worker.Request{})
-				if found.Denied != 1 {
-					t.Errorf("Denied is %d", found.Denied)
-				}
 				accept := func(id string) bool { return slices.Contains(accepted, id) }
 				pick := func(key uint64) string {
 					l, err := w.PickIf(found, key, nil, accept)
@@ -73,6 +69,22 @@ func TestPickIf(t *testing.T) {
 					t.Errorf("with all accepted proxies tried: %v", err)
 				}
 			})
+		})
+	}
+}
+
+func TestAllDenied(t *testing.T) {
+	for denied, want := range map[int]bool{0: false, 1: false, 2: true} {
+		synctest.Test(t, func(t *testing.T) {
+			list := proxies("eu", 2)
+			list[1].Health = controlplanev1.Health_HEALTH_UNHEALTHY
+			for _, p := range list[:denied] {
+				p.DeniedRoutings = []string{"all"}
+			}
+			_, w := serving(t, []*controlplanev1.Routing{routing("all", "eu")}, list)
+			if got := w.View().Route(&worker.Request{}).AllDenied; got != want {
+				t.Errorf("with %d of 2 denied, AllDenied is %v", denied, got)
+			}
 		})
 	}
 }

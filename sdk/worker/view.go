@@ -74,8 +74,8 @@ type Proxy struct {
 
 // Routing is a rule that matches requests and determines how proxies are selected for them.
 type Routing struct {
-	Denied   int      // how many of its proxies are excluded by its TARGET checks
-	IPv4Only []string // IDs of its SOCKS4 proxies; skip them for IPv6 targets
+	AllDenied bool     // it has proxies in the snapshot, and its TARGET checks exclude them all
+	IPv4Only  []string // sorted IDs of its SOCKS4 proxies; skip them for IPv6 targets
 
 	Name          string
 	OnUnavailable controlplanev1.OnUnavailable
@@ -288,15 +288,17 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	if p.GetAlgorithm() == donav1.Algorithm_ALGORITHM_CONSISTENT_HASH {
 		r.hash = p.GetHash()
 	}
+	denied, others := 0, 0
 	for _, proxy := range proxies {
 		if !slices.ContainsFunc(m.GetUpstreams(), func(u *controlplanev1.UpstreamRef) bool { return u.GetName() == proxy.Upstream }) ||
 			!hasShare(p, proxy) {
 			continue
 		}
 		if slices.Contains(proxy.denied, r.Name) {
-			r.Denied++
+			denied++
 			continue
 		}
+		others++
 		if proxy.Via.SOCKS4() {
 			r.IPv4Only = append(r.IPv4Only, proxy.ID)
 		}
@@ -307,6 +309,7 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 			r.suspect.proxies = append(r.suspect.proxies, proxy)
 		}
 	}
+	r.AllDenied = denied > 0 && others == 0
 	old := &Routing{}
 	if v := w.view.Load(); v != nil && v.byName[r.Name] != nil {
 		old = v.byName[r.Name]

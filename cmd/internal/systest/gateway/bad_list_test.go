@@ -106,15 +106,16 @@ var badKinds = []struct {
 
 // listedProxy is an HTTP proxy that reaches only the given targets.
 type listedProxy struct {
-	address        string
-	kind           int  // in badKinds; -1 = working
-	passesChecks   bool // it misbehaves only for real targets
-	recovered      atomic.Bool
-	failed, served atomic.Int64
+	address              string
+	kind                 int  // in badKinds; -1 = working
+	passesChecks         bool // it misbehaves only for real targets
+	contacted, recovered atomic.Bool
+	failed, served       atomic.Int64
 }
 
 func (p *listedProxy) serve(c net.Conn, targets []string) {
 	defer func() { _ = c.Close() }()
+	p.contacted.Store(true)
 	in := bufio.NewReader(c)
 	if first, err := in.Peek(1); err != nil || first[0] < 'A' { // protocol detection
 		return
@@ -324,8 +325,10 @@ func TestMostlyBadList(t *testing.T) {
 				warmUp.Go(warm)
 				<-time.After(30 * time.Second)
 			} else {
-				timeout, n = systest.Patience, 600
-				systest.Until(t, "the first checks", func() bool { return metric("proxies") >= admitted*9/10 })
+				timeout, n = systest.Patience, 1200
+				systest.Until(t, "the first checks", func() bool {
+					return metric("proxies") >= admitted && !slices.ContainsFunc(list, func(p *listedProxy) bool { return p.kind > 2 && !p.contacted.Load() })
+				})
 				warm()
 			}
 			got := sendRequests(client, timeout, n, urls...)

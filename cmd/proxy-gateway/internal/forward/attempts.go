@@ -29,6 +29,7 @@ type attempts struct {
 	trial    outlier.Trial
 	advice   outlier.Advice
 	banned   map[string]time.Time // by this client, until when; read-only
+	unable   []string             // sorted IDs of proxies that cannot reach the target
 	picky    bool                 // the current pick accepts only preferred proxies
 	next     Lease                // reserved for the next attempt
 	last     *refusal             // the response if no further attempt succeeds
@@ -127,6 +128,12 @@ func (c *client) connect(lease Lease) *way {
 		}
 		if c.done(w); !again {
 			break
+		}
+		if w.hurried && c.last.status == http.StatusGatewayTimeout {
+			if c.next = c.retry(); c.next == nil { // no other proxy is free, so this one gets its full time
+				c.next, _ = c.s.Routes.PickProxy(c.routing, c.proxyID)
+				c.advice = outlier.Advice{}
+			}
 		}
 	}
 	return nil

@@ -83,6 +83,7 @@ func startMocks(t testing.TB, n int, change func(*forward.Options, *rule)) *mock
 	p.rule = through(t, servers...)
 	p.rule.turn, p.rule.BanStatuses = &atomic.Int64{}, []uint32{429}
 	p.gateway = start(t, func(o *forward.Options) {
+		unhurried(o)
 		o.Ejection.Now = func() time.Time { return time.Unix(1e9, p.clock.Load()) }
 		if change != nil {
 			change(o, p.rule)

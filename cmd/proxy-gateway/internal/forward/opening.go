@@ -261,7 +261,12 @@ func (t *tunnel) failure(data []byte, err error) bool {
 	case err == nil || t.hungUp:
 		class = controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT
 	}
-	t.c.fail(t.w, outlier.Unknown, controlplanev1.Outcome_STAGE_TUNNEL, class, 0)
+	cause := outlier.Unknown
+	if at := t.w.at; t.replaying && !t.w.hurried && t.c.s.outliers.Proven(at.proxyID, outlier.Tunnel) {
+		cause = outlier.Unrelated // the target may have stalled until the replay
+		t.c.s.outliers.Doubt(at.proxyID, at.version, outlier.Tunnel)
+	}
+	t.c.fail(t.w, cause, controlplanev1.Outcome_STAGE_TUNNEL, class, 0)
 	t.w.failed = class
 	return true
 }

@@ -314,3 +314,21 @@ func FuzzParseHello(f *testing.F) {
 		}
 	})
 }
+
+func TestStalledTargetDoesNotBlameAProvenProxy(t *testing.T) {
+	systest.Long(t)
+	var tunnels atomic.Int64
+	works := replies(len(clientHello("")), serverHello)
+	r := through(t, tunneler(t, granted, func(c net.Conn, in *bufio.Reader) {
+		if tunnels.Add(1) == 1 {
+			works(c, in)
+		}
+		discards(c, in)
+	}), tunneler(t, granted, works))
+	g := start(t, nil, &rule{Routing: r.Routing, proxies: r.proxies[:1]})
+	g.handshake(connectShop)
+	g.view.set(r)
+	if _, got := g.handshake(connectShop); got != serverHello || len(g.blamed()) > 0 {
+		t.Errorf("received %q, blamed %v", got, g.blamed())
+	}
+}

@@ -14,7 +14,7 @@ import (
 func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	first, retryable := c.count == 0, c.replayable || c.q.Connect
 	if first && c.trial.ProxyID() == "" {
-		if c.trial = c.s.outliers.Trial(routing, c.kind(), retryable); c.trial.ProxyID() != "" && !c.hasBanned(c.trial.ProxyID()) {
+		if c.trial = c.s.outliers.Trial(routing, c.kind(), retryable, c.hasBanned); c.trial.ProxyID() != "" {
 			if lease, _ := c.s.Routes.PickProxy(routing, c.trial.ProxyID()); lease != nil {
 				c.s.outliers.Advise(&c.advice, routing, c.kind(), false, retryable)
 				return lease, 0
@@ -22,38 +22,35 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 		}
 	}
 	c.s.outliers.Advise(&c.advice, routing, c.kind(), first, retryable)
-	skip := c.tried
 	if c.ipv6Only || c.q.Target.Addr.Is6() {
-		skip = slices.Concat(routing.IPv4Only, skip)
+		c.unable = routing.IPv4Only
 	}
 	var lease Lease
-	full, excludes := false, len(c.advice.Avoid)+len(c.banned) > 0
+	full, excludes := false, len(c.advice.Avoid)+len(c.banned)+len(c.unable) > 0
 	if c.accept == nil && (excludes || c.advice.Selective()) {
 		c.accept = c.accepts
 	}
 	if c.picky = c.advice.Selective(); c.picky {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, skip, c.accept)
+		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accept)
 	}
 	if c.picky = false; lease == nil && excludes {
-		lease, full = c.s.Routes.Pick(routing, &c.query, skip, c.accept)
+		lease, full = c.s.Routes.Pick(routing, &c.query, c.tried, c.accept)
 	}
 	if lease == nil && !full && (first || !excludes) { // an excluded proxy is better than none
-		lease, full = c.s.Routes.Pick(routing, &c.query, skip, nil)
-	}
-	if lease == nil && !full && first && len(skip) > 0 { // for the error of an IPv4-only proxy
-		lease, full = c.s.Routes.Pick(routing, &c.query, nil, nil)
+		lease, full = c.s.Routes.Pick(routing, &c.query, c.tried, nil)
 	}
 	switch {
 	case full:
 		return nil, allFull
-	case lease == nil && first && routing.Denied > 0:
+	case lease == nil && first && routing.AllDenied:
 		return nil, allDenied
 	}
 	return lease, noneHealthy
 }
 
 func (c *client) accepts(proxyID string) bool {
-	return (!c.picky || c.s.outliers.Prefers(&c.advice, proxyID)) && !c.advice.Avoid[proxyID] && !c.hasBanned(proxyID)
+	_, unable := slices.BinarySearch(c.unable, proxyID)
+	return !unable && (!c.picky || c.s.outliers.Prefers(&c.advice, proxyID)) && !c.advice.Avoid[proxyID] && !c.hasBanned(proxyID)
 }
 
 // patience is the least time that a proxy gets before another one takes over: 2 s by default.
@@ -62,4 +59,10 @@ func (s *Server) patience() time.Duration {
 }
 
 // patience is longer if the routing's proxies or targets are slow.
-func (c *client) patience() time.Duration { return max(c.s.patience(), 3*c.advice.Latency()) }
+func (c *client) patience() time.Duration {
+	limit := c.s.patience()
+	if c.proxyID == c.trial.ProxyID() {
+		limit *= time.Duration(max(c.trial.Stretch, 1))
+	}
+	return max(limit, 3*c.advice.Latency())
+}

@@ -1,17 +1,22 @@
 package forward_test
 
 import (
+	"bufio"
+	"io"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 func TestBadMajority(t *testing.T) {
 	for text, mostLost := range map[string]int{getShop: 0, postShop: 12} {
-		p := startMocks(t, 40, func(o *forward.Options, _ *rule) { unhurried(o) })
+		p := startMocks(t, 40, nil)
 		for _, m := range p.mocks[:30] {
 			m.fault.Store(503)
 		}
@@ -29,7 +34,7 @@ func TestBadMajority(t *testing.T) {
 
 func TestHealthyPoolSpreadsItsLoad(t *testing.T) {
 	for _, n := range []int{3, 200} {
-		p := startMocks(t, n, func(o *forward.Options, _ *rule) { unhurried(o) })
+		p := startMocks(t, n, nil)
 		p.do(getShop)
 		p.mocks[1].fault.Store(502) // one failure must not narrow the rotation
 		p.do(getShop)
@@ -46,7 +51,7 @@ func TestHealthyPoolSpreadsItsLoad(t *testing.T) {
 // An error that every proxy returns is the target's, and one that only a suspicious proxy
 // returns is its own.
 func TestErrorStatusOfAnUnprovenProxy(t *testing.T) {
-	p := startMocks(t, 3, func(o *forward.Options, _ *rule) { unhurried(o) })
+	p := startMocks(t, 3, nil)
 	p.do(getShop)
 	p.mocks[1].fault.Store(502)
 	p.do(getShop)
@@ -74,7 +79,7 @@ func TestReuseCanBeTurnedOff(t *testing.T) {
 
 func TestUnavailableNamesItsCause(t *testing.T) {
 	for cause, change := range map[string]func(*rule){
-		"URL check":        func(r *rule) { r.proxies, r.Denied, r.WaitTimeout = nil, 6, time.Hour },
+		"URL check":        func(r *rule) { r.proxies, r.AllDenied, r.WaitTimeout = nil, true, time.Hour },
 		"no healthy proxy": func(r *rule) { r.proxies = nil },
 		"at capacity":      func(r *rule) { r.proxies[0].capacity = 0 },
 	} {
@@ -93,10 +98,32 @@ func TestUnavailableNamesItsCause(t *testing.T) {
 	go func() { response <- p.do(getShop) }()
 	systest.Until(t, "the request to wait", func() bool { return p.Queued() == 1 })
 	denied := &rule{Routing: p.rule.Routing}
-	denied.Denied = 1
+	denied.AllDenied = true
 	p.view.set(denied)
 	p.Changed()
 	if got := <-response; got.status != 503 || !strings.Contains(got.body, "URL check") {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestHurriedProxyGetsItsTimeIfNoOtherIsFree(t *testing.T) {
+	systest.Long(t)
+	var conns atomic.Int64
+	flaky := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(c net.Conn) {
+		switch conns.Add(1) {
+		case 1: // fails, which makes it distrusted
+		case 2:
+			_, _ = io.Copy(io.Discard, c)
+		default:
+			replies(1, granted)(c, bufio.NewReader(c))
+			_, _ = io.Copy(io.Discard, c)
+		}
+	}})
+	r := through(t, flaky, tunneler(t, granted, replies(len(clientHello("")), serverHello)))
+	p := &mockPool{gateway: start(t, nil, r)}
+	p.handshake(connectShop)
+	p.view.set(&rule{Routing: r.Routing, proxies: []*proxy{r.proxies[0], {id: r.proxies[1].id, version: 1}}})
+	if got := p.do(connectShop); got.status != 200 {
 		t.Errorf("got %+v", got)
 	}
 }

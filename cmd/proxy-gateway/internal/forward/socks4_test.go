@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,6 +53,7 @@ func startSOCKS4(t *testing.T, protocol controlplanev1.Proxy_Protocol, socks, ot
 		for _, p := range through(t, servers...).proxies {
 			r.proxies, r.IPv4Only = append(r.proxies, p), append(r.IPv4Only, p.id)
 		}
+		slices.Sort(r.IPv4Only)
 	})
 }
 

@@ -110,14 +110,20 @@ func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, b
 }
 
 // Trial permits one request through an excluded proxy. The zero value is no permit.
-type Trial struct{ key key }
+type Trial struct {
+	key key
+	// Stretch multiplies the trial's time limits, so that a slow proxy can return to a mostly
+	// healthy pool. 0 means 1.
+	Stretch int
+}
 
 // ProxyID is the proxy to try, or empty.
 func (t Trial) ProxyID() string { return t.key.proxyID }
 
 // Trial returns a permit if an exclusion has expired. The caller must pass it to Record.
-// Retryable requests of the kind that failed are preferred; others qualify later.
-func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Trial {
+// Retryable requests of the kind that failed are preferred; others qualify later. Proxies for
+// which skip returns true are left to other requests.
+func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, skip func(proxyID string) bool) Trial {
 	if d.out.Load() == 0 {
 		return Trial{}
 	}
@@ -142,11 +148,14 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool) Tri
 		if r.inTunnel && kind == Plain { // a web server would pass
 			late = d.config.MaxDuration
 		}
-		if !r.onTrial && (retryable && kind == r.kind || overdue >= late) {
+		if !r.onTrial && !skip(k.proxyID) && (retryable && kind == r.kind || overdue >= late) {
 			if r.onTrial, rot.skip = true, trialSpacing-1; rot.traffic[kind].debt > waryDebt {
 				rot.skip *= 3 // untried proxies are the better prospects
 			}
-			return Trial{k}
+			if rot.traffic[kind].debt > waryDebt || 2*rot.ejected > rot.members {
+				return Trial{key: k}
+			}
+			return Trial{k, int(min(r.backoff/d.config.Duration, 5))}
 		}
 	}
 	return Trial{}
