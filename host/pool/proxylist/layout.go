@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
 var errColumns = errors.New("has columns of unknown meaning; add a header row or set source.template (--template), such as host,port,_,user,pass")
@@ -141,6 +143,8 @@ func (r *Reader) flush() {
 		}
 		r.layouts[e.layout]++
 		e.row, e.layout = nil, ""
+		// Detection must not downgrade configured TLS, because a login may be added later.
+		e.Scheme = e.Scheme || e.Protocol == r.o.Protocol && e.Protocol == controlplanev1.Proxy_PROTOCOL_HTTPS
 		r.Entries = append(r.Entries, e)
 	}
 	r.pending = nil

@@ -28,7 +28,7 @@ const (
 // Entry is one proxy of a list.
 type Entry struct {
 	Protocol   controlplanev1.Proxy_Protocol // unspecified: neither the list nor the options name one
-	Scheme     bool                          // Protocol comes from a URL scheme; otherwise it is a hint
+	Scheme     bool                          // Protocol comes from a URL scheme or is a configured HTTPS; otherwise it is a hint
 	Host       string                        // a name in lower case, or an address in its usual spelling
 	Port       uint16
 	Credential secret.Credential // zero: the line has none
