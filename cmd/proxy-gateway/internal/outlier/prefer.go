@@ -103,7 +103,8 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	t := &rot.traffic[kind]
 	a.Avoid, a.usable, a.traffic = rot.avoid, rot.members-len(rot.avoid), *t
 	// A web server can pass for a proxy with plain requests, but not with TLS.
-	if kind == Plain && !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration {
+	impostors := !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration
+	if kind == Plain && impostors {
 		a.need |= provenMark(Tunnel)
 		a.debt = maxDebt // they no longer meet the bad proxies, so their own debt understates the risk
 	}
@@ -112,6 +113,9 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	}
 	switch t.debt = max(t.debt-1, 0); {
 	case t.debt <= waryDebt:
+		if kind == Tunnel && impostors { // plain requests depend on tunnels to find proxies
+			a.lack = provenMark(kind)
+		}
 	case t.debt <= maxDebt && retryable:
 		// Otherwise every request would qualify until the first of them timed out.
 		t.debt, a.charged = t.debt+failureCost, true
