@@ -6,3 +6,11 @@ func WithRandom(f func() float64) Option { return func(o *options) { o.random = 
 // SameConnection reports whether two clients share the connection to their first
 // host.
 func SameConnection(a, b *Client) bool { return a.hosts[0].conn == b.hosts[0].conn }
+
+// CookieKey returns the key that signs sticky cookies, or "".
+func CookieKey(s *Service) string {
+	if key := s.cookieKey.Load(); key != nil {
+		return string(*key)
+	}
+	return ""
+}

@@ -122,8 +122,8 @@ func (i *Ingress) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // Forward is ServeHTTP that also fills in result. Like httputil.ReverseProxy, it
-// panics with http.ErrAbortHandler if a response breaks off, so read result in a
-// deferred call.
+// panics with http.ErrAbortHandler if a response breaks off or the client has left,
+// so read result in a deferred call.
 func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *IngressResult) {
 	upstream, regions, rejected := i.route(r)
 	if rejected != nil {

@@ -136,9 +136,7 @@ func (x *forwarding) relay(w http.ResponseWriter) {
 	}
 	w.WriteHeader(resp.StatusCode)
 	if err := x.copyBody(w); err != nil {
-		if x.Context.Value(http.ServerContextKey) != nil { // only a server recovers from it
-			panic(http.ErrAbortHandler)
-		}
+		x.abortHandler()
 		return
 	}
 	if len(resp.Trailer) > 0 {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +15,8 @@ import (
 
 // maxQueryParameters is the most that package url parses.
 const maxQueryParameters = 10000
+
+var invalidInPath = regexp.MustCompile(`[^\w%/.~!$&'()*+,;=:@[\]-]+`)
 
 // prepare makes the outbound request. Its URL and header are copies.
 func (x *forwarding) prepare(in *http.Request, scheme string) error {
@@ -26,6 +29,7 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 	x.proxied = httputil.ProxyRequest{In: in, Out: out}
 	x.url = *in.URL
 	x.url.Scheme, x.url.RawQuery = scheme, cleanQuery(in.URL.RawQuery)
+	x.url.RawPath = escapeRawPath(in.URL.RawPath)
 	out.URL, out.Header, out.Trailer, out.Close = &x.url, x.outboundHeader(in), in.Trailer.Clone(), false
 	if in.ContentLength == 0 {
 		out.Body = nil
@@ -42,6 +46,15 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{protocol}
 	}
 	return nil
+}
+
+// escapeRawPath escapes the bytes for which URL.EscapedPath would discard a raw path, and
+// with it the client's own escapes, such as %2F.
+func escapeRawPath(raw string) string {
+	if raw == "" {
+		return ""
+	}
+	return invalidInPath.ReplaceAllStringFunc(raw, url.PathEscape)
 }
 
 func (x *forwarding) outboundHeader(in *http.Request) http.Header {

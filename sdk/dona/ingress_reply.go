@@ -60,8 +60,19 @@ func replyTo(r *http.Request, err error) *ingressReply {
 
 // failed responds to a request that got no usable response from an endpoint.
 func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
-	x.result.Err = err
-	replyTo(r, err).write(w, r, x.result)
+	reply := replyTo(r, err)
+	x.result.Reason, x.result.Err = reply.reason, err
+	if reply == replyClientClosed && !ingress.IsGRPC(r) {
+		x.abortHandler() // a client that only half-closed would read the reply
+	}
+	reply.write(w, r, x.result)
+}
+
+// abortHandler makes the server close the connection or stream. Without a server, it returns.
+func (x *forwarding) abortHandler() {
+	if x.Context.Value(http.ServerContextKey) != nil {
+		panic(http.ErrAbortHandler)
+	}
 }
 
 func (e *ingressReply) write(w http.ResponseWriter, r *http.Request, result *IngressResult) {

@@ -59,6 +59,7 @@ func eachClient(t *testing.T, address string, test func(t *testing.T, post func(
 
 // closingServer sends one response on each connection, and closes it without notice.
 func closingServer(t *testing.T, respond func(*http.Request) string) string {
+	dona.SuspendTrials(t) // a stall before the close would pass one
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -23,6 +23,8 @@ const (
 	briefIdle     = trialDuration / 2
 )
 
+var trialWait = trialDuration // tests extend it
+
 // reusePolicy decides which HTTP/1.1 requests may use an idle connection.
 //
 // A server may close a connection without notice: uWSGI after each response, others after a
@@ -56,7 +58,8 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 	if safeMethod(req.Method) && !hasBody(req) {
 		return p.pooled.RoundTrip(req)
 	}
-	switch due, passed := p.state(req.URL.Host); {
+	due, passed := p.state(req.URL.Host)
+	switch {
 	case due != nil:
 		resp, err = p.tryOut(req, due)
 	case passed:
@@ -64,10 +67,14 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 	default:
 		return p.single.RoundTrip(req)
 	}
-	if err != nil && req.Context().Err() == nil { // another server may have taken the address
+	if err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.trials, req.URL.Host)
+		if body, _ := req.Body.(*upload); req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err) {
+			delete(p.trials, req.URL.Host) // another server may have taken the address
+		} else if due != nil {
+			due.next = due.next.Add(-trialInterval) // the caller failed, so the trial is still due
+		}
 	}
 	return resp, err
 }
@@ -95,7 +102,7 @@ func (p *reusePolicy) state(address string) (due *reuseTrial, passed bool) {
 // tryOut sends a request on a connection that nothing else will use, and later checks whether
 // it is still open.
 func (p *reusePolicy) tryOut(req *http.Request, t *reuseTrial) (*http.Response, error) {
-	transport := p.newPool(trialValidity)
+	transport, wait := p.newPool(trialValidity), trialWait
 	var conn net.Conn
 	conclude := func() {
 		defer closeIdle(transport)
@@ -107,7 +114,7 @@ func (p *reusePolicy) tryOut(req *http.Request, t *reuseTrial) (*http.Response, 
 	}
 	return transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{
 		GotConn:     func(info httptrace.GotConnInfo) { conn = info.Conn },
-		PutIdleConn: func(error) { time.AfterFunc(trialDuration, conclude) },
+		PutIdleConn: func(error) { time.AfterFunc(wait, conclude) },
 	})))
 }
 
@@ -136,7 +143,7 @@ func direct(idleTimeout time.Duration) *http.Transport {
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
 			if tcp, ok := conn.(*net.TCPConn); ok {
-				conn = earlyResponseConn{tcp, tcp}
+				conn = &earlyResponseConn{Conn: tcp, halfCloser: tcp}
 			}
 			return conn, err
 		},
@@ -147,17 +154,19 @@ func direct(idleTimeout time.Duration) *http.Transport {
 
 // earlyResponseConn leaves it to Read to report a connection that the endpoint has closed.
 // After a failed write, net/http would discard a response that has already arrived, such as
-// the rejection of an upload.
+// the rejection of an upload. Writes fail again after a second, for callers that never read.
 type earlyResponseConn struct {
 	net.Conn // not *net.TCPConn, whose ReadFrom would bypass Write
 	halfCloser
+	failed sync.Once
 }
 
 type halfCloser interface{ CloseWrite() error }
 
-func (c earlyResponseConn) Write(p []byte) (int, error) {
+func (c *earlyResponseConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err != nil && !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.failed.Do(func() { _ = c.SetWriteDeadline(time.Now().Add(time.Second)) }) // fails only once closed
 		return len(p), nil
 	}
 	return n, err

@@ -3,10 +3,14 @@ package dona
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
+	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,6 +80,57 @@ func TestReusePolicy(t *testing.T) {
 		for _, e.keepAlive = range []time.Duration{0, 900 * time.Millisecond} {
 			expect(trialInterval+1, "POST", "a", "", trial)
 			expect(trialDuration, "POST", "a", "", single)
+		}
+	})
+}
+
+// SuspendTrials keeps the trials that start during a test from concluding.
+func SuspendTrials(t *testing.T) {
+	trialWait = time.Hour
+	t.Cleanup(func() { trialWait = trialDuration })
+}
+
+func TestFailedUploadKeepsTheTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &simulatedEndpoint{keepAlive: time.Hour}
+		policy := newReusePolicy(time.Hour, func(idle time.Duration) http.RoundTripper { return simulatedPool{e, idle} })
+		post := func(failure error, want time.Duration) {
+			t.Helper()
+			e.err = failure
+			req := &http.Request{Method: http.MethodPost, URL: &url.URL{Host: "a"}, Body: &upload{err: failure}}
+			if _, err := policy.RoundTrip(req); !errors.Is(err, failure) || e.lastPool != want { //nolint:bodyclose // there is no response
+				t.Errorf("used the pool with idle timeout %v, want %v; error %v", e.lastPool, want, err)
+			}
+			<-time.After(2 * trialDuration)
+		}
+		post(errors.New("bad chunk"), trialValidity)
+		post(nil, trialValidity)
+		post(errors.New("bad chunk"), briefIdle)
+		post(nil, briefIdle)
+	})
+}
+
+// resetConn is a connection that its peer has reset.
+type resetConn struct{ net.Conn }
+
+func (c resetConn) Write(p []byte) (int, error) {
+	if _, err := c.Conn.Write(p); err != nil {
+		return 0, err
+	}
+	return 0, syscall.EPIPE
+}
+
+func TestWritesToADeadConnectionFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		defer func() { _ = near.Close() }()
+		go func() { _, _ = io.Copy(io.Discard, far) }()
+		conn := &earlyResponseConn{Conn: resetConn{near}}
+		for _, want := range []error{nil, nil, os.ErrDeadlineExceeded} {
+			if _, err := conn.Write([]byte("x")); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			<-time.After(600 * time.Millisecond)
 		}
 	})
 }

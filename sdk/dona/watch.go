@@ -178,7 +178,6 @@ func (s *Service) reject(version uint64, h *host, err error) {
 // so nothing is ever made of the frames of two hosts, and the latter is replaced
 // only by something newer.
 func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error) {
-	s.setCookieKey(f.GetCookieKey())
 	version := f.GetVersion()
 	have := s.held.snapshot
 	if f.GetForm() == donav1.ConfigSnapshot_FORM_UNCHANGED {
@@ -187,6 +186,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		if proto.Equal(f.GetLastResort(), have.Config().GetLastResort()) {
 			s.received = have
+			s.setCookieKey(f.GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
@@ -208,6 +208,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		if proto.Equal(next.Config().GetLastResort(), have.Config().GetLastResort()) {
 			s.received = have // the same: one copy is enough
+			s.setCookieKey(next.Config().GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
@@ -220,6 +221,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		return false, nil
 	}
 	s.held = held{snapshot: next, program: program, where: "host " + h.address}
+	s.setCookieKey(next.Config().GetCookieKey())
 	s.use(program, h)
 	s.saveSoon()
 	return true, nil

@@ -3,6 +3,7 @@ package dona_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -347,5 +348,24 @@ func TestLatenciesDecideFurtherPicks(t *testing.T) {
 	}
 	if got["b"] < 290 {
 		t.Errorf("b is the fastest by far: %v", got)
+	}
+}
+
+func TestCookieKeyOfARejectedSnapshotIsIgnored(t *testing.T) {
+	h := startHost(t)
+	corrupt, valid := sealed(checkout(7)), checkout(8)
+	corrupt.CookieKey, valid.CookieKey = []byte("corrupt"), []byte("valid")
+	corrupt.Checksum[0]++
+	h.publishRaw(corrupt)
+	svc := dial(t, h.address).Service("checkout")
+	donatest.Until(t, "the snapshot is rejected", func() bool { return strings.Contains(fmt.Sprint(svc.Status().Problem), "checksum") })
+	if key := dona.CookieKey(svc); key != "" {
+		t.Errorf("key %q after a rejected snapshot", key)
+	}
+	h.publish(valid)
+	h.cutStreams()
+	ready(t, svc)
+	if key := dona.CookieKey(svc); key != "valid" {
+		t.Errorf("key %q after a valid snapshot", key)
 	}
 }

@@ -209,16 +209,9 @@ func copyToEnd(w *Writer, r *Reader) error {
 
 func copyChunks(w *Writer, r *Reader, plain bool) error {
 	for {
-		line, err := nextLine(w, r, maxChunkLine)
+		left, err := nextChunkSize(w, r, false)
 		if err != nil {
 			return err
-		}
-		if r.response {
-			line = trimSpace(line)
-		}
-		left, err := chunkSize(line)
-		if err != nil {
-			return &Broken{Err: err}
 		}
 		if left == 0 {
 			return copyTrailers(w, r, plain)
@@ -236,6 +229,24 @@ func copyChunks(w *Writer, r *Reader, plain bool) error {
 			w.Append(func(to []byte) []byte { return append(to, "\r\n"...) })
 		}
 	}
+}
+
+// nextChunkSize consumes the line that starts a chunk. padded allows trailing whitespace in a request.
+func nextChunkSize(w *Writer, r *Reader, padded bool) (int64, error) {
+	line, err := nextLine(w, r, maxChunkLine)
+	if err != nil {
+		return 0, err
+	}
+	if r.response {
+		line = trimSpace(line)
+	} else if padded {
+		line = bytes.TrimRight(line, " \t")
+	}
+	size, err := chunkSize(line)
+	if err != nil {
+		return 0, &Broken{Err: err}
+	}
+	return size, nil
 }
 
 // chunkSize reads a line of hexadecimal digits and perhaps extensions.

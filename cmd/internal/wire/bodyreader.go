@@ -51,7 +51,7 @@ func (b *Body) Read(p []byte) (n int, err error) {
 	return n, b.err
 }
 
-func (b *Body) nextChunk() error {
+func (b *Body) nextChunk() (err error) {
 	var none Writer
 	if b.started {
 		if _, err := nextLine(&none, b.r, 0); err != nil {
@@ -59,17 +59,8 @@ func (b *Body) nextChunk() error {
 		}
 	}
 	b.started = true
-	line, err := nextLine(&none, b.r, maxChunkLine)
-	if err != nil {
+	if b.left, err = nextChunkSize(&none, b.r, true); err != nil || b.left > 0 {
 		return err
-	}
-	if b.r.response {
-		line = trimSpace(line)
-	}
-	if b.left, err = chunkSize(bytes.TrimRight(line, " \t")); err != nil {
-		return &Broken{Err: err}
-	} else if b.left > 0 {
-		return nil
 	}
 	err = readTrailers(&none, b.r, func(f field) {
 		if b.Trailer == nil {

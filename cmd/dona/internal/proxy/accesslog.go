@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 )
@@ -27,7 +28,7 @@ type accessEntry struct {
 func (s *Server) logAccess(w *response, elapsed time.Duration) {
 	r, result := w.request, &w.result
 	entry := accessEntry{
-		Time: w.start.UTC(), Client: r.RemoteAddr, Protocol: r.Proto, Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(),
+		Time: w.start.UTC(), Client: r.RemoteAddr, Protocol: r.Proto, Method: r.Method, Host: r.Host, Path: cmp.Or(r.URL.RawPath, r.URL.EscapedPath()),
 		Status: w.status, GRPCStatus: w.grpcStatus(), Bytes: w.bytes, DurationMS: float64(elapsed.Microseconds()) / 1000,
 		Service: result.Service, Variant: result.Endpoint.Variant, Endpoint: result.Endpoint.Address, Reason: result.Reason,
 	}

@@ -72,16 +72,14 @@ func (w *response) rejectTooLarge() {
 func (w *response) WriteHeader(status int) {
 	if status >= http.StatusOK {
 		w.status = status
-		if w.result.Reason == "client_closed" {
-			w.status = statusClientClosed
-		}
 		h := w.Header()
 		if _, set := h["Content-Type"]; !set {
 			h["Content-Type"] = nil // prevents content sniffing
 		}
 		// On a connection that it will reuse, net/http discards the rest of the request
 		// body before it responds, which would corrupt a bidirectional stream.
-		if w.request.ProtoMajor == 1 && (w.uploading() || w.server.stopping.Load() || w.ambiguous()) {
+		// For HTTP/2, it turns the header into GOAWAY.
+		if w.server.stopping.Load() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
 			h.Set("Connection", "close")
 		}
 	}
@@ -154,6 +152,9 @@ func (w *response) finish() {
 	if !w.complete && result.Reason == "" {
 		result.Reason = "client_closed" // a write failed
 	}
+	if result.Reason == "client_closed" && (w.status == 0 || w.grpc && w.Header().Get("Grpc-Status") != "") {
+		w.status = statusClientClosed
+	}
 	elapsed := time.Since(w.start)
 	s.metrics.observe(w, elapsed)
 	if s.accessLog != nil {
@@ -166,7 +167,7 @@ func (w *response) finish() {
 	w.limitWrite(true) // for the data that is still buffered
 	if w.upload != nil {
 		w.upload.detach()
-		if w.request.ProtoMajor == 1 && w.uploading() && w.status != http.StatusSwitchingProtocols {
+		if w.request.ProtoMajor == 1 && w.uploading() && w.status != http.StatusSwitchingProtocols && (w.complete || w.status != statusClientClosed) {
 			w.upload.discard()
 		}
 	}

@@ -27,19 +27,26 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cli"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-const asDona = "PROXY_TEST_AS_DONA"
+const (
+	asDona  = "PROXY_TEST_AS_DONA"
+	patient = "PROXY_TEST_PATIENT=1" // with --client-timeout, lifts the header timeout
+)
 
 // The tests run this binary as dona, against a host in the test process, so that the
 // race detector sees the proxy and the quick tests build nothing.
 func TestMain(m *testing.M) {
 	builtin.Dispatch()
 	if os.Getenv(asDona) != "" {
+		if slices.Contains(os.Environ(), patient) {
+			proxy.ExtendHeaderTimeout()
+		}
 		os.Exit(cli.Main(context.Background(), os.Args[1:]))
 	}
 	os.Exit(m.Run())
@@ -67,6 +74,7 @@ type cluster struct {
 	t               *testing.T
 	GRPC, Bootstrap string
 	operator        string // identity directory; empty without mTLS
+	env             []string
 	stop            func()
 }
 
@@ -101,6 +109,7 @@ func startCluster(t *testing.T, flags map[string]string) *cluster {
 func (c *cluster) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), asDona+"=1", "DONA_HOST="+c.GRPC, "DONA_BOOTSTRAP="+c.Bootstrap, "DONA_IDENTITY="+c.operator)
+	cmd.Env = append(cmd.Env, c.env...)
 	return cmd
 }
 

@@ -47,6 +47,10 @@ func application(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery == "more" {
 			w.Header().Set(http.TrailerPrefix+"X-Late", "2")
 		}
+	case "/a|b/c", "/x|/../admin", "/é/":
+		fmt.Fprint(w, r.RequestURI)
+	case "/hang":
+		<-r.Context().Done()
 	case "/cut":
 		fmt.Fprint(w, "partial")
 		w.(http.Flusher).Flush()
@@ -76,6 +80,7 @@ func TestProtocols(t *testing.T) {
 		t.Run(p.name, p.testExchanges)
 		if p.via == "1.1" {
 			t.Run(p.name+" framing", p.testFraming)
+			t.Run(p.name+" half-close", p.testHalfClose)
 		}
 	}
 }
@@ -105,6 +110,9 @@ func (p protocol) testExchanges(t *testing.T) {
 		req, err := http.NewRequestWithContext(ctx, method, p.scheme()+"://"+p.Listen+path, body)
 		systest.Must(t, err)
 		req.Host, req.Header = "shop.test", http.Header{"Via": {"1.1 cdn"}, "X-Twice": {"a", "b"}, "User-Agent": nil, "X-Forwarded-For": {"192.0.2.7"}, "Proxy-Authorization": {"secret"}}
+		if strings.Contains(path, "|") {
+			req.URL.Opaque = path // or the client would escape it
+		}
 		resp, err := transport.RoundTrip(req)
 		systest.Must(t, err)
 		return resp
@@ -119,6 +127,10 @@ func (p protocol) testExchanges(t *testing.T) {
 	resp, got := fetch("GET", "/headers?a;%zz", nil)
 	equal(t, "request headers", got, "200 shop.test/headers?a;%zz|1.1 cdn, "+p.via+" dona|127.0.0.1|"+p.scheme()+"|a+b||")
 	equal(t, "response headers", fmt.Sprint(resp.Header["Set-Cookie"], resp.Header["X-Private"], len(resp.Header["Date"])), "[a=1 b=2] [] 1")
+	for _, path := range []string{"/a|b%2Fc", "/x|/%2e%2e%2Fadmin"} {
+		_, got = fetch("GET", path, nil)
+		equal(t, "path", got, "200 "+strings.ReplaceAll(path, "|", "%7C"))
+	}
 	resp, got = fetch("HEAD", "/200", nil)
 	equal(t, "HEAD", fmt.Sprint(got, resp.ContentLength), "200 4")
 	for status, want := range map[string]string{"/204": "204 ", "/304": "304 ", "/404": "404 text", "/599": "599 text"} {
@@ -178,11 +190,29 @@ func (p protocol) exchange(t *testing.T, text string) (responses string) {
 	}
 }
 
+func (p protocol) testHalfClose(t *testing.T) {
+	const line = `"path":"/hang","status":499`
+	for _, version := range []string{"1.1", "1.0"} { // net/http serves the latter
+		logged, tcp := strings.Count(readFile(p.accessLog), line), p.send("")
+		var conn net.Conn = tcp
+		if p.tls != nil {
+			conn = tls.Client(tcp, p.tls)
+		}
+		_, err := io.WriteString(conn, "GET /hang HTTP/"+version+"\r\nHost: a\r\n\r\n")
+		systest.Must(t, err)
+		systest.Must(t, tcp.CloseWrite())
+		got, err := io.ReadAll(conn)
+		equal(t, "response", fmt.Sprint(string(got), err), "<nil>")
+		systest.Until(t, "the log", func() bool { return strings.Count(readFile(p.accessLog), line) > logged })
+	}
+}
+
 func (p protocol) testFraming(t *testing.T) {
 	const post = "POST /body HTTP/1.1\r\nHost: a\r\n"
 	const first, last = post + "Content-Length: 1\r\n\r\n1", post + "Connection: close\r\nContent-Length: 1\r\n\r\n3"
 	for _, c := range []struct{ name, request, want string }{
 		{"chunks", post + "Transfer-Encoding: chunked\r\n\r\n1;x\r\n2\r\n0\r\nA: b\r\n\r\n", "200 2;200 3;"},
+		{"non-ASCII path", "GET /é%2F HTTP/1.1\r\nHost: a\r\n\r\n", "200 /%C3%A9%2F;200 3;"},
 		{"bare LF", "POST /body HTTP/1.1\nHost: a\nContent-Length: 1\n\n2", "200 2;200 3;"},
 		{"folded header", post + "A: b\r\n c\r\nContent-Length: 1\r\n\r\n2", "200 2;200 3;"},
 		{"repeated length", post + "Content-Length: 1\r\nContent-Length: 1\r\n\r\n2", "200 2;200 3;"},
@@ -202,7 +232,10 @@ func (p protocol) testFraming(t *testing.T) {
 
 func TestShutdownServesRequestsOnTheirWay(t *testing.T) {
 	const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
-	_, p := proxyTo(t, respond("ok"), "--shutdown-timeout", "5m")
+	c := startCluster(t, nil)
+	c.register("web", "v1", backend(t, nil, respond("ok")))
+	c.env = []string{patient}
+	p := c.proxy("--service", "web", "--shutdown-timeout", "5m", "--client-timeout", "1h")
 	idle := p.send(get)
 	equal(t, "first request", receive(idle), "200 ok")
 	silent := map[string]*net.TCPConn{get: p.send(""), "GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n": p.send("")}

@@ -27,12 +27,13 @@ import (
 )
 
 const (
-	headerTimeout  = 10 * time.Second // also limits the TLS handshake
 	maxHeaderBytes = 64 << 10
 	idleTimeout    = 620 * time.Second // above the 600 s for which cloud load balancers reuse connections
 	shutdownGrace  = 2 * time.Second   // for a request that is on its way on an idle connection
 	abortWait      = 2 * time.Second   // for handlers to return after their connections were closed
 )
+
+var headerTimeout = 10 * time.Second // also limits the TLS handshake; tests extend it
 
 // Config configures a Server.
 type Config struct {

@@ -12,8 +12,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Both applications echo the body of a request and append it to the file "delivered". Under
@@ -35,7 +39,7 @@ def application(env, start):
 	nodeApp = `
 const fs = require("fs"), log = fs.openSync(__dirname + "/delivered", "a");
 const [host, port] = process.argv[2].split(":");
-require("http").createServer((req, res) => {
+require("http").createServer({ keepAliveTimeout: 3600000 }, (req, res) => {
   let body = "";
   req.on("data", part => body += part).on("end", () => { fs.writeSync(log, body + "\n"); res.end(body); });
 }).listen(port, host);
@@ -50,15 +54,43 @@ func realServer(t *testing.T, program string, flags ...string) (_ *cluster, _ *p
 	address, wsgi := s.Address(), s.Write("app.py", wsgiApp)
 	s.Start(program, nil, path, map[string][]string{
 		"uwsgi_python3": {"--http-socket", address, "--wsgi-file", wsgi, "--disable-logging", "--socket-timeout", "600"},
-		"gunicorn":      {"--bind", address, "--threads", "4", "--timeout", "0", "--chdir", s.Path(), "app"},
+		"gunicorn":      {"--bind", address, "--threads", "4", "--timeout", "0", "--keep-alive", "3600", "--chdir", s.Path(), "app"},
 		"node":          {s.Write("app.js", nodeApp), address},
 	}[program]...)
 	systest.Until(t, program, func() bool {
 		status, _ := systest.Get("http://" + address)
 		return status == http.StatusOK
 	})
-	c.register("web", "v1", address)
+	c.registerCanary(address)
 	return c, c.proxy(append(flags, "--service", "web", "--upstream-timeout", "10m")...), s.Path("delivered")
+}
+
+// registerCanary sends all requests for web to a canary at address. Unlike a service's
+// statistics, the counts of a rollout do not expire.
+func (c *cluster) registerCanary(address string) {
+	c.register("web", "v1", address)
+	c.register("web", "v2", address)
+	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "100", "--step", "1h", "--min-requests", "1000000")
+	systest.Until(c.t, "the step", func() bool { return c.rollout().GetState() == donav1.RolloutStatus_STATE_PROGRESSING })
+}
+
+func (c *cluster) rollout() *donav1.RolloutStatus {
+	status := &donav1.RolloutStatus{}
+	systest.Must(c.t, protojson.Unmarshal(c.dona("rollout", "status", "web", "--json"), status))
+	return status
+}
+
+// awaitCanary waits until the host has counted exactly these calls to the canary.
+func (c *cluster) awaitCanary(requests, errors int) {
+	c.t.Helper()
+	var got *donav1.RolloutStatus
+	systest.Until(c.t, "the reports", func() bool {
+		<-time.After(300 * time.Millisecond) // each poll starts a process
+		got = c.rollout()
+		return int(got.GetCanaryRequests()) >= requests
+	})
+	equal(c.t, "reported requests", int(got.GetCanaryRequests()), requests)
+	equal(c.t, "reported errors", int(got.GetCanaryErrors()), errors)
 }
 
 func keepAliveClient(t *testing.T) *http.Client {
@@ -85,7 +117,6 @@ func TestPostsToRealServers(t *testing.T) {
 				post(n)
 				equal(t, "GET", p.get("/"), "200 ")
 			}
-			c.awaitStats(2*checked, 0) // now, because the host counts only recent requests
 			var work sync.WaitGroup
 			for first := range clients {
 				work.Go(func() {
@@ -95,6 +126,7 @@ func TestPostsToRealServers(t *testing.T) {
 				})
 			}
 			work.Wait()
+			c.awaitCanary(posts+checked, 0)
 			ids, distinct := strings.Fields(readFile(delivered)), map[string]bool{}
 			for _, id := range ids {
 				distinct[id] = true
@@ -120,7 +152,7 @@ func TestEarlyRejectionByRealServers(t *testing.T) {
 			for range 30 {
 				equal(t, "response", p.upload("/denied", 5<<20), "401 unread")
 			}
-			c.awaitStats(30, 0)
+			c.awaitCanary(30, 0)
 		})
 	}
 }
@@ -145,7 +177,7 @@ func TestBufferingForUWSGI(t *testing.T) {
 	} {
 		equal(t, fmt.Sprintf("%.70q", request), receive(p.send(request)), want)
 	}
-	c.awaitStats(6, 0)
+	c.awaitCanary(6, 0)
 }
 
 func TestExpectContinue(t *testing.T) {
@@ -181,16 +213,17 @@ func TestPostDroppedOnAReusedConnectionCounts(t *testing.T) {
 	long(t)
 	var last atomic.Value
 	var delivered atomic.Int32
-	c, p := proxyTo(t, func(_ http.ResponseWriter, r *http.Request) {
+	c := startCluster(t, nil)
+	c.registerCanary(backend(t, nil, func(_ http.ResponseWriter, r *http.Request) {
 		if delivered.Add(1); last.Swap(r.RemoteAddr) == r.RemoteAddr && !r.Close {
 			panic(http.ErrAbortHandler)
 		}
-	})
-	sent := 0
+	}))
+	p, sent := c.proxy("--service", "web"), 0
 	systest.Until(t, "a reused connection", func() bool {
 		sent++
 		return p.post(client, "/", strings.NewReader("order")) == "502 upstream request failed\n"
 	})
 	equal(t, "deliveries", int(delivered.Load()), sent)
-	c.awaitStats(sent, 1)
+	c.awaitCanary(sent, 1)
 }

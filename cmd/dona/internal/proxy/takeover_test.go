@@ -57,19 +57,25 @@ func (l *load) start(address, request, want string, keepAlive bool) {
 }
 
 func (l *load) connection(address, request, want string, keepAlive bool) error {
+	// A stall of this length may outlast the proxy's wait for a request.
+	stall := 10 * time.Second
+	if keepAlive || strings.HasPrefix(request, "GET /readyz") {
+		stall = time.Second
+	}
+	idle := time.Now()
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
 	// The proxy's idle period cannot begin before the previous request was sent.
-	for r, idle := bufio.NewReader(conn), time.Now(); ; {
+	for r := bufio.NewReader(conn); ; {
 		_ = conn.SetDeadline(time.Now().Add(systest.Patience))
 		<-time.After(2 * time.Millisecond) // limits the load, and leaves the connection idle at times
 		sending := time.Now()
 		_, _ = io.WriteString(conn, request)   // the read reports a failure
 		resp, err := http.ReadResponse(r, nil) //nolint:bodyclose // summary closes it
-		if err != nil && keepAlive && time.Since(idle) > time.Second {
+		if err != nil && time.Since(idle) > stall {
 			l.t.Logf("the machine stalled, so the proxy may have closed an idle connection: %v", err)
 			return nil
 		}
@@ -163,8 +169,8 @@ func TestSocketActivation(t *testing.T) {
 	c.register("web", "v1", backend(t, nil, respond("ok")))
 	start := func(names string, flags ...string) (p *process, cmd *exec.Cmd, stdout io.Reader) {
 		p = &process{t: t, Listen: freeAddress(t), Admin: freeAddress(t)}
-		cmd = exec.Command(activate, append([]string{"-l", p.Admin, "-l", p.Listen, "--fdname", names, "-E", asDona + "=1",
-			os.Args[0], "proxy", "--json", "--host", c.GRPC, "--service", "web"}, flags...)...)
+		cmd = exec.Command(activate, append([]string{"-l", p.Admin, "-l", p.Listen, "--fdname", names, "-E", asDona + "=1", "-E", patient,
+			os.Args[0], "proxy", "--json", "--host", c.GRPC, "--service", "web", "--client-timeout", "1h"}, flags...)...)
 		stdout, err := cmd.StdoutPipe()
 		systest.Must(t, err)
 		systest.Must(t, cmd.Start())
