@@ -227,8 +227,12 @@ func (c *client) settle(w *way) {
 		result.ProxyID, result.Version, result.Target = w.at.proxyID, w.at.version, c.evidenceTarget(w)
 		result.Latency, result.Proof = o.Latency, w.proved
 		for i, f := range c.failures { // a retry that did no better shows nothing
+			took := o.Latency
+			if f.Stage == controlplanev1.Outcome_STAGE_TUNNEL {
+				took -= w.handshake // only the waits for a reply are comparable
+			}
 			if f.Cause == outlier.Unknown && (f.Status == o.Status && f.Stage == headers && f.Status >= http.StatusBadRequest ||
-				f.Class == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT && f.Latency <= o.Latency) {
+				f.Class == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT && f.Latency <= took) {
 				c.failures[i].Cause = outlier.Unrelated
 			}
 		}

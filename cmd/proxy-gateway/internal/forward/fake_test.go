@@ -78,7 +78,9 @@ func (r *rule) pick(skip func(id string) bool) forward.Lease {
 		if !p.take() {
 			continue
 		}
-		p.picked.Add(1)
+		if p.picked.Add(1); r.turn != nil {
+			r.turn.Add(int64(i)) // the next pick starts after this one
+		}
 		return &lease{proxy: p}
 	}
 	if r.turn != nil {

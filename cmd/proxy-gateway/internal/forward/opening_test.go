@@ -332,3 +332,27 @@ func TestStalledTargetDoesNotBlameAProvenProxy(t *testing.T) {
 		t.Errorf("received %q, blamed %v", got, g.blamed())
 	}
 }
+
+// Retries pass over a fast proxy on their way from a silent one to a slow one.
+func TestSlowReplacementHidesNoProxy(t *testing.T) {
+	systest.Long(t)
+	works := replies(len(clientHello("")), serverHello)
+	slow := proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(c net.Conn) {
+		in := bufio.NewReader(c)
+		if _, err := http.ReadRequest(in); err == nil {
+			<-time.After(2500 * time.Millisecond)
+			_, _ = io.WriteString(c, granted)
+			works(c, in)
+		}
+	}})
+	fast := tunneler(t, granted, works)
+	r := through(t, slow, tunneler(t, granted, discards), fast)
+	r.turn = &atomic.Int64{}
+	g := start(t, nil, r)
+	for i := 0; fast.Accepted() == 0 || !slices.Contains(g.blamed(), r.proxies[1].id); i++ {
+		if i == 8 {
+			t.Fatalf("the fast proxy got %d tunnels; reported %v, blamed %v", fast.Accepted(), g.seen(), g.blamed())
+		}
+		g.handshake(connectShop)
+	}
+}

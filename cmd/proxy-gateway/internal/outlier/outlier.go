@@ -37,7 +37,7 @@ type Detector struct {
 	config  Config
 	members func(*worker.Routing) []string
 
-	tracking atomic.Bool  // records or unconfirmed is not empty
+	tracking atomic.Bool  // records or unconfirmed is not empty, or the last request had a failure
 	out      atomic.Int64 // ejections and bans in force
 	marks    sync.Map     // proxy ID → *standing
 

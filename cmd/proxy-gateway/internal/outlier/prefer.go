@@ -34,6 +34,7 @@ type standing struct {
 // traffic is what one routing has experienced with one kind of traffic.
 type traffic struct {
 	debt    int
+	retried bool          // the last retry may have moved round robin past untried proxies
 	reached target.Target // by the latest request, if it succeeded
 	latency time.Duration // moving average of successes
 }
@@ -115,6 +116,8 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 	case t.debt <= waryDebt:
 		if kind == Tunnel && impostors { // plain requests depend on tunnels to find proxies
 			a.lack = provenMark(kind)
+		} else if t.retried && retryable && a.need == 0 {
+			a.lack, t.retried = provenMark(kind)|failedMark(kind), false
 		}
 	case t.debt <= maxDebt && retryable:
 		// Otherwise every request would qualify until the first of them timed out.

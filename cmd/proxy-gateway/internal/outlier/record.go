@@ -117,6 +117,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	}
 	if res.ProxyID != "" {
 		d.successes++
+		t.retried = t.retried || len(res.Failures) > 0
 		if r := d.records[key{proxyID: res.ProxyID}]; r != nil && res.refutes(r) {
 			r.streak[res.Kind] = 0
 		}
@@ -129,7 +130,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	}
 	restored = d.endTrial(res, now)
 	d.prune(now)
-	d.tracking.Store(len(d.records)+len(d.unconfirmed) > 0)
+	d.tracking.Store(len(d.records)+len(d.unconfirmed)+len(res.Failures) > 0)
 	return failures, restored
 }
 
