@@ -23,6 +23,9 @@ import (
 
 const maxInformational = 5 // 1xx answers before the one that counts
 
+// bodyPrefix is how much of a body must arrive if its content does not matter.
+const bodyPrefix = 512
+
 // egress asks for a URL that answers with the address that it sees.
 func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
 	answer, bad := k.get(ctx, req)
@@ -50,7 +53,7 @@ func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 	if bad != nil {
 		return bad
 	}
-	if !bytes.Contains(answer.body, []byte(k.ExpectBody)) {
+	if !bytes.Contains(answer.body, []byte(k.ExpectBody)) || k.ExpectBody == "" && answer.cut != nil {
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
 		}
@@ -107,9 +110,11 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 		return a, bad
 	}
 	a.status = resp.StatusCode
+	limit := int64(bodyPrefix)
 	if req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS || k.ExpectBody != "" {
-		a.body, a.cut = io.ReadAll(io.LimitReader(resp.Body, reach.MaxBytes))
+		limit = reach.MaxBytes
 	}
+	a.body, a.cut = io.ReadAll(io.LimitReader(resp.Body, limit))
 	return a, nil
 }
 

@@ -72,7 +72,7 @@ func checkHint(failure string) string {
 		"proxy status":  "; if the proxy denies this tunnel, use --check-target or --check-url",
 		"tls":           "; if an HTTPS proxy has a private CA, use --proxy-ca",
 		"protocol":      "; check the proxy's scheme and port",
-		"target status": "; check --check-url and --check-body",
+		"target status": "; check --check-url and --check-body; a 401 may also mean wrong credentials for the proxy (--proxy-auth)",
 		"policy":        "; for loopback addresses, use --allow-private",
 	}[class]
 }
