@@ -16,10 +16,11 @@ func TestFirstChecksWaitForABulkImport(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, _ := onEmbedded(t, admissionDocument("", plainRouting), 2001)
+				c, _ := onEmbedded(t, admissionDocument("", plainRouting), 0)
+				c.list(2001)
 				began := time.Now()
 				for len(c.claim(0, "one", 1)) == 0 && time.Since(began) < time.Minute {
-					<-time.After(250 * time.Millisecond)
+					<-time.After(time.Second / 4)
 					if tc.again {
 						c.list(2001)
 					}
