@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -21,10 +23,10 @@ const writeTimeout = 30 * time.Second
 type object = map[string]any
 
 // apply makes the writes of a namespace's plans, and returns the first failure. The records
-// come first: if another replica changed them meanwhile, the plans are outdated. Any other
-// failure to save them must not keep stable pods unready.
+// come first: outdated plans are dropped. Any other failure to save the records delays a
+// release until it is recorded, but must not keep stable pods unready.
 func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, workloads []workload, plans []plan) error {
-	failure := c.saveRecords(ctx, configMap, plans)
+	failure := c.saveRecords(ctx, configMap, workloads, plans)
 	if apierrors.IsConflict(failure) {
 		return nil
 	}
@@ -35,14 +37,17 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 		}
 	}
 	for i, p := range plans {
+		w := workloads[i]
 		for _, pod := range p.open {
+			if current := w.replicaSets[0]; !saved && !w.unrecorded && !current.stable() && slices.Contains(current.pods, pod) {
+				continue
+			}
 			condition := object{"type": gate, "status": corev1.ConditionTrue} // without a time, a repetition changes nothing
 			note(patch(ctx, c.core, pod, "pods", "status", object{"status": object{"conditions": []any{condition}}}))
 		}
 		for _, r := range p.scale {
 			note(patch(ctx, c.apps, r, "replicasets", "scale", object{"metadata": unchanged(r), "spec": object{"replicas": r.to}}))
 		}
-		w := workloads[i]
 		if p.condition != nil {
 			note(patch(ctx, c.apps, w, "deployments", "status", object{"metadata": unchanged(w), "status": object{"conditions": []any{p.condition}}}))
 		}
@@ -53,15 +58,32 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 	return failure
 }
 
-func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMap, plans []plan) error {
-	records := map[string]string{}
-	for _, p := range plans {
-		maps.Copy(records, p.records)
+// saveRecords checks a change against the API server's ReplicaSets, because the caches may be
+// older than those of the replica that wrote the ConfigMap.
+func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMap, workloads []workload, plans []plan) error {
+	records, revisions := map[string]string{}, map[types.UID]int{}
+	for i, w := range workloads {
+		maps.Copy(records, plans[i].records)
+		revisions[w.UID] = w.replicaSets[0].revision()
 	}
 	if maps.Equal(records, configMap.Data) {
 		return nil
 	} else if configMap.Name == "" {
 		return errors.New("the ConfigMap " + configMapName + " is missing; upgrade the chart to create it")
+	}
+	var live appsv1.ReplicaSetList
+	if err := c.apps.Get().Namespace(configMap.Namespace).Resource("replicasets").Timeout(writeTimeout).Do(ctx).Into(&live); err != nil {
+		return fmt.Errorf("cannot list ReplicaSets: %w", err)
+	}
+	for _, r := range live.Items {
+		if revision, cached := revisions[owner(&r)]; cached && (replicaSet{ReplicaSet: &r}).revision() > revision {
+			return apierrors.NewConflict(appsv1.Resource("replicasets"), r.Name, errors.New("its revision is not cached yet"))
+		} else if record := configMap.Data[r.Name]; !cached && record != "" && owner(&r) != "" {
+			records[r.Name] = record
+		}
+	}
+	if maps.Equal(records, configMap.Data) {
+		return nil
 	}
 	data := object{}
 	for key := range configMap.Data {
@@ -81,10 +103,7 @@ func patch(ctx context.Context, client *rest.RESTClient, o metav1.Object, resour
 	if err != nil {
 		return err
 	}
-	req := client.Patch(types.StrategicMergePatchType).Namespace(o.GetNamespace()).Resource(resource).Name(o.GetName())
-	if subresource != "" {
-		req = req.SubResource(subresource)
-	}
+	req := client.Patch(types.StrategicMergePatchType).Namespace(o.GetNamespace()).Resource(resource).Name(o.GetName()).SubResource(subresource)
 	if err := req.Body(body).Timeout(writeTimeout).Do(ctx).Error(); err != nil {
 		return fmt.Errorf("cannot update %s/%s: %w", resource, o.GetName(), err)
 	}

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -27,10 +28,8 @@ const (
 // watch starts a trimmed cache of a resource, which wakes the controller on each change.
 func (c *Controller) watch(ctx context.Context, client *rest.RESTClient, namespace, resource string, object runtime.Object, filter metav1.ListOptions) cache.SharedInformer {
 	source := cache.NewFilteredListWatchFromClient(client, resource, namespace, func(o *metav1.ListOptions) {
-		o.LabelSelector, o.FieldSelector = filter.LabelSelector, filter.FieldSelector
-		if o.ResourceVersion == "0" { // such a list can be stale, and is not paginated
-			o.ResourceVersion = ""
-		}
+		*o = discovery.WithLabel(*o, filter.LabelSelector)
+		o.FieldSelector = filter.FieldSelector
 	})
 	list := source.ListWithContextFunc
 	source.ListWithContextFunc = func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {

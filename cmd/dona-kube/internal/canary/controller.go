@@ -47,7 +47,6 @@ type Controller struct {
 	requests map[string]*donav1.SyncVariantsRequest // by workload; replaced, never changed
 	answers  map[string]answer                      // likewise
 	ready    bool
-	problems []string
 }
 
 // New returns a controller that adds its pods and problems to index.
@@ -96,7 +95,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	for _, n := range namespaces {
 		if n.synced() {
 			configMaps[n.name] = append(items[corev1.ConfigMap](n.configMaps), new(corev1.ConfigMap))[0]
-			workloads[n.name] = c.workloads(n, configMaps[n.name].Data, readyNodes, users)
+			workloads[n.name] = c.workloads(n, configMaps[n.name], readyNodes, users)
 		} else if overdue {
 			problems = append(problems, "cannot read namespace "+n.name+", so its gated pods stay unready; see the controller's log and Role")
 		}
@@ -141,7 +140,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	if !maps.EqualFunc(c.requests, requests, func(a, b *donav1.SyncVariantsRequest) bool { return proto.Equal(a, b) }) {
 		notify(c.requested)
 	}
-	c.requests, c.problems, c.ready = requests, problems, len(workloads) == len(namespaces)
+	c.requests, c.ready = requests, len(workloads) == len(namespaces)
 }
 
 // follow sends the requests to the host, and polls it for their results.
@@ -166,10 +165,10 @@ func (c *Controller) follow(ctx context.Context, host Host) {
 	}
 }
 
-// ServeMetrics writes the controller's gauges in the Prometheus text format.
+// ServeMetrics writes the controller's gauge in the Prometheus text format.
 func (c *Controller) ServeMetrics(w http.ResponseWriter, _ *http.Request) {
 	c.mu.Lock()
-	ready, problems := 0, len(c.problems)
+	ready := 0
 	if c.ready && c.index.Current() {
 		ready = 1
 	}
@@ -177,7 +176,6 @@ func (c *Controller) ServeMetrics(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4")
 	const gauge = "# HELP %[1]s %[2]s\n# TYPE %[1]s gauge\n%[1]s %[3]d\n"
 	_, _ = fmt.Fprintf(w, gauge, "dona_kube_canary_ready", "Whether this replica can open the gates of stable pods.", ready)
-	_, _ = fmt.Fprintf(w, gauge, "dona_kube_canary_problems", "Rolled-back or misconfigured Deployments, and failing writes.", problems)
 }
 
 func notify(wake chan<- struct{}) {

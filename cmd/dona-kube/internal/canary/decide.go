@@ -123,7 +123,7 @@ func (w workload) earlierStable() (stable []replicaSet) {
 // verdict returns the record of the current ReplicaSet, and the event if that is a change.
 func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	current := w.replicaSets[0]
-	name, isNew := current.describe(), current.record == ""
+	name, isNew := current.describe(), current.record == "" && !w.unrecorded
 	skip := func(kind, why string) (string, event) {
 		return recordStable, event{kind, "CanarySkipped", name + " rolls out without a canary: " + why}
 	}

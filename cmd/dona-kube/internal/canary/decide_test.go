@@ -107,6 +107,15 @@ func TestDecide(t *testing.T) {
 		"restart":             {fresh, func(w *workload) { w.replicaSets[0].Annotations[fingerprintKey] = "a" }, nil, skipped, ""},
 		"gate removed":        {"a:stable:oo b::", func(w *workload) { w.replicaSets[0].Spec.Template.Spec.ReadinessGates = nil }, nil, "a=stable b=stable", ""},
 		"nothing serves":      {"a:stable: b::c", nil, nil, skipped, ""},
+		"pods not cached":     {fresh, func(w *workload) { w.replicaSets[1].pods, w.replicaSets[1].Status.ReadyReplicas = nil, 2 }, nil, "a=stable b=held CanaryStarted", ""},
+		"deleted pods cached": {fresh, func(w *workload) { w.replicaSets[1].Spec.Replicas = new(int32(0)) }, nil, skipped, ""},
+		"no ConfigMap, leak":  {"a::oo b::c", func(w *workload) { leaky(w); w.unrecorded = true }, nil, "a=stable b=held CanaryStarted", "a leak"},
+		"no ConfigMap, unready": {"a::oo b::c", func(w *workload) {
+			for _, p := range w.replicaSets[1].pods {
+				p.Status.Conditions = p.Status.Conditions[:1]
+			}
+			w.unrecorded = true
+		}, nil, "a=stable b=held CanaryStarted", ""},
 		"scaled from zero":    {"a:stable: b:rejected:cc", reported, nil, "a=stable b=rejected scale:a=2", "rolled back"},
 		"third version":       {"a:stable:o b:held:c c::c", nil, nil, "a=stable c=held scale:b=0 CanaryStarted", ""},
 		"short of stable":     {"a:stable:o b:: c:held:c", nil, nil, "a=stable c=held scale:a=2", ""},

@@ -46,18 +46,18 @@ func owner(object metav1.Object) types.UID {
 }
 
 // workloads joins the caches of a namespace. users lists the Deployments of each Dodona service.
-func (c *Controller) workloads(n namespace, records map[string]string, readyNodes map[string]bool, users map[string][]string) (all []workload) {
+func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNodes map[string]bool, users map[string][]string) (all []workload) {
 	pods, replicaSets := map[types.UID][]pod{}, map[types.UID][]replicaSet{}
 	for _, p := range items[corev1.Pod](n.pods) {
 		pods[owner(p)] = append(pods[owner(p)], pod{p, readyNodes[p.Spec.NodeName]})
 	}
 	for _, r := range items[appsv1.ReplicaSet](n.replicaSets) {
-		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records[r.Name], pods[r.UID]})
+		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records.Data[r.Name], pods[r.UID]})
 	}
 	services := items[corev1.Service](n.services)
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return cmp.Compare(a.Name, b.Name) })
 	for _, d := range items[appsv1.Deployment](n.deployments) {
-		w := workload{Deployment: d, replicaSets: replicaSets[d.UID]}
+		w := workload{Deployment: d, replicaSets: replicaSets[d.UID], unrecorded: records.Name == ""}
 		managed := slices.ContainsFunc(w.replicaSets, func(r replicaSet) bool { return r.gated() || r.record != "" })
 		var names []string
 		for _, s := range services {

@@ -25,6 +25,7 @@ type workload struct {
 	replicaSets []replicaSet // at least one; the newest revision comes first
 	service     string       // empty unless it is the only Deployment of exactly one Dodona service
 	problem     string       // why a canary would be ineffective
+	unrecorded  bool         // the ConfigMap is missing, so a version without a record may not be new
 }
 
 type replicaSet struct {
@@ -103,8 +104,10 @@ func (r replicaSet) stable() bool {
 	return r.record == recordStable || r.size() > 0 && slices.ContainsFunc(r.pods, func(p pod) bool { return p.active() && !p.closed() })
 }
 
+// serves also reads the ReplicaSet, because the pod cache may lag behind it.
 func (r replicaSet) serves() bool {
-	return slices.ContainsFunc(r.pods, func(p pod) bool { return p.active() && p.is(corev1.ContainersReady) })
+	running := slices.ContainsFunc(r.pods, func(p pod) bool { return p.active() && p.is(corev1.ContainersReady) })
+	return r.size() > 0 && (running || r.Status.ReadyReplicas > 0)
 }
 
 func (p pod) is(condition corev1.PodConditionType) bool {

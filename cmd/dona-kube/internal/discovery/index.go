@@ -209,8 +209,8 @@ func (x *Index) join(uid string, members []member, published *donav1.SyncedEndpo
 	gated, ok := all[uid]
 	if ok {
 		p.namespace, p.variant, m.state = m.namespace, gated.Variant, gated.adjust(m.state)
-	} else if all != nil && p.variant == "" && published != nil { // it outlives its Deployment
-		p.namespace, p.variant = m.namespace, published.Variant
+	} else if all != nil && p.variant == "" && published != nil { // it was deleted, or outlives its Deployment
+		p.namespace, p.variant, m.state = m.namespace, published.Variant, GatedPod{Leaving: true}.adjust(m.state)
 	}
 	switch {
 	case expected && all == nil && p.variant == "":

@@ -67,6 +67,7 @@ func TestEndpoints(t *testing.T) {
 		"gated and leaving":   {[]event{putSlice("true", "false"), gated(GatedPod{Healthy: true}), gated(GatedPod{Leaving: true})}, "web 192.0.2.1:80 hash eu draining stopped", ""},
 		"crash loop":          {[]event{putSlice("true", "false"), gated(GatedPod{CrashLoop: true})}, "web 192.0.2.1:80 hash eu failed", ""},
 		"orphaned":            {[]event{editPod("variant: v1", ""), gated(GatedPod{}), plain, func(x *Index) { x.SetGated("shop", map[string]GatedPod{}) }}, "web 192.0.2.1:80 hash eu", ""},
+		"deleted canary":      {[]event{editPod("variant: v1", ""), putSlice("true", "false"), gated(GatedPod{Healthy: true}), func(x *Index) { x.SetGated("shop", map[string]GatedPod{}) }}, "web 192.0.2.1:80 hash eu draining stopped", ""},
 		"gates not loaded":    {[]event{plain, func(x *Index) { x.SetGated("shop", nil) }, editPod("variant: v1", "")}, serving, ""},
 		"no conditions":       {[]event{putSlice("ready: true", "")}, serving, ""},
 		"starting":            {[]event{putSlice("true", "false")}, "", ""},

@@ -39,7 +39,7 @@ func (x *Index) Watch(ctx context.Context, config *rest.Config) error {
 	if err != nil {
 		return err
 	}
-	optedIn := cache.NewFilteredListWatchFromClient(discovery, sliceResource.Resource, metav1.NamespaceAll, func(o *metav1.ListOptions) { *o = withLabel(*o, ServiceLabel) })
+	optedIn := cache.NewFilteredListWatchFromClient(discovery, sliceResource.Resource, metav1.NamespaceAll, func(o *metav1.ListOptions) { *o = WithLabel(*o, ServiceLabel) })
 	var running sync.WaitGroup
 	var synced []cache.InformerSynced
 	for _, options := range []cache.InformerOptions{
@@ -82,9 +82,9 @@ func NewClient(config *rest.Config, group schema.GroupVersion, register func(*ru
 	return rest.RESTClientFor(config)
 }
 
-// withLabel selects the objects that have a label. It also makes the first list
-// consistent: a stale one would remove the newest pods after a restart.
-func withLabel(o metav1.ListOptions, label string) metav1.ListOptions {
+// WithLabel selects the objects that have a label. It also makes the first list
+// paginated and consistent: a stale one would remove the newest pods after a restart.
+func WithLabel(o metav1.ListOptions, label string) metav1.ListOptions {
 	o.LabelSelector = label
 	if o.ResourceVersion == "0" {
 		o.ResourceVersion = ""
@@ -98,10 +98,10 @@ func labelInformer(client metadata.ResourceInterface, label string, h cache.Reso
 		ObjectType: new(metav1.PartialObjectMetadata), Handler: h,
 		ListerWatcher: &cache.ListWatch{
 			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-				return client.List(ctx, withLabel(o, label))
+				return client.List(ctx, WithLabel(o, label))
 			},
 			WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-				return client.Watch(ctx, withLabel(o, label))
+				return client.Watch(ctx, WithLabel(o, label))
 			},
 		},
 		Transform: func(object any) (any, error) {

@@ -52,6 +52,18 @@ var rows = map[string]func(app){
 		}
 		a.awaitCanary("v2")
 	},
+	"surge": func(a app) {
+		a.startCanary(strategy, "{rollingUpdate: {maxUnavailable: 0, maxSurge: 100%}}", "replicas: 4", "replicas: 2")
+		a.awaitPods("v1 2/2, v2 0/2")
+		a.scale(4)
+		a.awaitPods("v1 4/4, v2 0/4")
+		a.awaitShare(5000)
+	},
+	"opt-out": func(a app) { // the guide's step before turning canaries off
+		a.deploy()
+		a.edit(`{"template": {"metadata": {"labels": {"dodona/variant": "` + a.pod("v1").Labels["pod-template-hash"] + `"}}, "spec": {"readinessGates": null}}}`)
+		a.awaitComplete("v1")
+	},
 	"crash": func(a app) {
 		a.deploy()
 		defer a.keepReady(4)()
@@ -233,6 +245,15 @@ func testHelmWait(a app) {
 		}
 	}
 	a.awaitPods("v2 4/4, v3 0/1")
+
+	wait := a.background(upgrade + "v4 --rollback-on-failure")
+	a.awaitCanary("v4")
+	a.rollBack()
+	if out, err := wait(); err == nil || !strings.Contains(out, "has been rolled back") {
+		a.Errorf("helm upgrade --rollback-on-failure: %v\n%s", err, out)
+	}
+	a.awaitComplete("v2")
+	a.awaitAlarm("")
 }
 
 func testThirdVersion(a app) {

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -112,13 +111,10 @@ func (l *lifecycle) awaitPods(want map[string]int) (ready []corev1.Pod) {
 		got := map[string]int{}
 		ready = nil
 		for _, p := range pods.Items {
-			isTrue := func(kind corev1.PodConditionType) bool {
-				return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == kind && c.Status == corev1.ConditionTrue })
-			}
 			state := "held"
-			if isTrue(corev1.PodReady) {
+			if podIs(&p, corev1.PodReady) {
 				state, ready = "ready", append(ready, p)
-			} else if len(p.Spec.ReadinessGates) == 0 || isTrue(p.Spec.ReadinessGates[0].ConditionType) {
+			} else if len(p.Spec.ReadinessGates) == 0 || podIs(&p, p.Spec.ReadinessGates[0].ConditionType) {
 				state = "starting"
 				p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue})
 				body, err := json.Marshal(map[string]any{"status": p.Status})

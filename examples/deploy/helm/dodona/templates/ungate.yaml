@@ -36,6 +36,7 @@ kubectl apply would run it immediately.
 {{ include "dodona.role" (list $ "ungate" $namespace $hook) }}
   - {apiGroups: [apps], resources: [deployments], verbs: [list, patch]}
   - {apiGroups: [apps], resources: [replicasets], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [dodona-stable], verbs: [get]}
 {{- end }}
 ---
 apiVersion: v1
