@@ -12,6 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
@@ -74,6 +75,10 @@ func decide(w workload, host answer, now time.Time) plan {
 	for _, r := range stable {
 		p.records[r.Name] = recordStable
 	}
+	original, restarted := w.rejectedOriginal()
+	if restarted {
+		p.records[original.Name] = original.record
+	}
 	record, event := w.verdict(stable, host)
 	if record != "" {
 		p.records[current.Name], p.event = record, event
@@ -84,12 +89,15 @@ func decide(w workload, host answer, now time.Time) plan {
 	case "": // not decided yet
 	default:
 		p.request = w.request(stable[0], &current)
+		if restarted { // the host would start a rollout for the new hash
+			p.request = w.request(stable[0], nil)
+		}
 		if w.settled() {
 			p.scale, p.condition = w.restore(stable), w.progress(record, host.statusOf(p.request), now)
 		}
 	}
 	status := host.statusOf(p.request)
-	p.problem = w.report(record, status)
+	p.problem = w.report(record, stable, status)
 	for i, r := range w.replicaSets {
 		isStable, variant := p.records[r.Name] == recordStable, r.variant()
 		if isStable && i > 0 && r.label == "" {
@@ -100,7 +108,7 @@ func decide(w workload, host answer, now time.Time) plan {
 				p.open = append(p.open, pod)
 			}
 			p.endpoints[string(pod.UID)] = discovery.GatedPod{
-				Variant: variant, Healthy: pod.healthy(), Hidden: !isStable && (i > 0 || status == nil), CrashLoop: !isStable && pod.crashLoop(),
+				Variant: variant, Healthy: pod.healthy(), Hidden: !isStable && (i > 0 || restarted || status == nil), CrashLoop: !isStable && pod.crashLoop(),
 				Leaving: !isStable && (!pod.active() || !pod.nodeReady || pod.is(corev1.DisruptionTarget)),
 			}
 		}
@@ -113,11 +121,23 @@ func decide(w workload, host answer, now time.Time) plan {
 func (w workload) earlierStable() (stable []replicaSet) {
 	newest := slices.IndexFunc(w.replicaSets, replicaSet.stable)
 	for i, r := range w.replicaSets {
-		if i > 0 && r.stable() && (i == newest || r.size() > 0 || r.revision() < w.replicaSets[newest].firstRevision()) {
+		if i > 0 && r.stable() && (i == newest || r.size() > 0 || r.firstRevision() < w.replicaSets[newest].firstRevision()) {
 			stable = append(stable, r)
 		}
 	}
 	return stable
+}
+
+// rejectedOriginal returns the rejected ReplicaSet of which the current one is only a restart.
+func (w workload) rejectedOriginal() (replicaSet, bool) {
+	current := w.replicaSets[0]
+	for _, r := range slices.Backward(w.replicaSets) {
+		same := r.Annotations[fingerprintKey] == current.Annotations[fingerprintKey]
+		if same && strings.HasPrefix(r.record, recordRejected) && r.firstRevision() < current.firstRevision() {
+			return r, true
+		}
+	}
+	return replicaSet{}, false
 }
 
 // verdict returns the record of the current ReplicaSet, and the event if that is a change.
@@ -127,6 +147,7 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	skip := func(kind, why string) (string, event) {
 		return recordStable, event{kind, "CanarySkipped", name + " rolls out without a canary: " + why}
 	}
+	original, restarted := w.rejectedOriginal()
 	switch {
 	case current.stable(), !current.gated():
 		return recordStable, event{}
@@ -134,6 +155,11 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 		return "", event{}
 	case w.settled() && w.unsafeStrategy() != "":
 		return skip(corev1.EventTypeWarning, w.unsafeStrategy())
+	case restarted && len(stable) > 0:
+		if current.record == original.record {
+			return current.record, event{}
+		}
+		return original.record, event{corev1.EventTypeWarning, "CanaryRolledBack", rolledBack + name + ": it is a restart of " + original.describe()}
 	// The next two apply only to a new version: neither is a reason to release a held one.
 	case isNew && w.problem != "":
 		return skip(corev1.EventTypeWarning, w.problem)
@@ -201,6 +227,11 @@ func (w workload) restore(stable []replicaSet) (scale []resize) {
 	if len(scale) == 0 && missing > 0 {
 		scale = append(scale, resize{stable[0], stable[0].size() + missing})
 	}
+	// After a scale-up from zero, Kubernetes has given all replicas to the canary.
+	surge, err := intstr.GetScaledValueFromIntOrPercent(w.Spec.Strategy.RollingUpdate.MaxSurge, int(ptr.Deref(w.Spec.Replicas, 1)), true)
+	if current := w.replicaSets[0]; err == nil && len(scale) == 0 && missing == 0 && int(current.size()) > surge {
+		scale = append(scale, resize{current, int32(surge)})
+	}
 	return scale
 }
 
@@ -229,12 +260,12 @@ func (w workload) progress(record string, status *donav1.VariantStatus, now time
 }
 
 // report returns the workload's alarm, if any.
-func (w workload) report(record string, status *donav1.VariantStatus) string {
+func (w workload) report(record string, stable []replicaSet, status *donav1.VariantStatus) string {
 	current := w.replicaSets[0]
 	reason, rejected := strings.CutPrefix(record, recordRejected)
 	switch setting := cmp.Or(w.unsafeStrategy(), w.problem); {
 	case rejected:
-		return current.describe() + " was rolled back; revert the template or run kubectl rollout undo: " + reason
+		return fmt.Sprintf("%s was rolled back; revert the template or run kubectl rollout undo --to-revision=%d: %s", current.describe(), stable[0].revision(), reason)
 	case !current.gated():
 	case status.GetState() == donav1.VariantStatus_STATE_QUARANTINED:
 		return current.describe() + " was rolled back after its promotion; revert the template or run kubectl rollout undo"

@@ -77,6 +77,7 @@ func TestDecide(t *testing.T) {
 	const skipped = "a=stable b=stable open:b0 CanarySkipped"
 	recreate := func(w *workload) { w.Spec.Strategy.RollingUpdate = nil }
 	leaky := func(w *workload) { w.problem = "a leak" }
+	restartOfB := func(w *workload) { w.replicaSets[0].Annotations[fingerprintKey] = "b" }
 	old := func(w *workload) { w.Status.Conditions[0].LastUpdateTime.Time = now.Add(-5 * time.Minute) }
 	reported := func(w *workload) {
 		w.Status.Conditions[0].Status, w.Status.Conditions[0].Message = corev1.ConditionFalse, rolledBack+"b (): errors"
@@ -116,19 +117,24 @@ func TestDecide(t *testing.T) {
 			}
 			w.unrecorded = true
 		}, nil, "a=stable b=held CanaryStarted", ""},
-		"scaled from zero":    {"a:stable: b:rejected:cc", reported, nil, "a=stable b=rejected scale:a=2", "rolled back"},
-		"third version":       {"a:stable:o b:held:c c::c", nil, nil, "a=stable c=held scale:b=0 CanaryStarted", ""},
-		"short of stable":     {"a:stable:o b:: c:held:c", nil, nil, "a=stable c=held scale:a=2", ""},
-		"interrupted update":  {"a:stable:o b:stable:o c:held:c", nil, nil, "a=stable b=stable c=held", ""},
-		"paused":              {"a:stable:o b:held:c", func(w *workload) { w.Spec.Paused = true }, nil, "a=stable b=held", ""},
-		"undo":                {"b:stable:oc a:stable:c", func(w *workload) { w.Annotations[historyKey] = "0" }, nil, "a=stable b=stable open:a0 open:b1", ""},
-		"finished undo":       {"b:stable: a:stable:oo", func(w *workload) { w.Annotations[historyKey] = "0" }, nil, "a=stable", ""},
-		"lost records":        {"a::oc b::c", nil, nil, "a=stable b=held open:a1 CanaryStarted", ""},
-		"Recreate":            {held, recreate, nil, skipped, "strategy.type"},
-		"a leak":              {fresh, leaky, nil, skipped, "a leak"},
-		"a later leak":        {held, leaky, running, "a=stable b=held", "a leak"},
-		"not automatic":       {held, nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_HELD}, skipped, ""},
-		"idle, not automatic": {"a:stable:oo", nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_SERVING}, "a=stable", "no automatic rollouts"},
+		"scaled from zero":        {"a:stable: b:rejected:cc", reported, nil, "a=stable b=rejected scale:a=2", "rolled back"},
+		"third version":           {"a:stable:o b:held:c c::c", nil, nil, "a=stable c=held scale:b=0 CanaryStarted", ""},
+		"short of stable":         {"a:stable:o b:: c:held:c", nil, nil, "a=stable c=held scale:a=2", ""},
+		"interrupted update":      {"a:stable:o b:stable:o c:held:c", nil, nil, "a=stable b=stable c=held", ""},
+		"paused":                  {"a:stable:o b:held:c", func(w *workload) { w.Spec.Paused = true }, nil, "a=stable b=held", ""},
+		"undo":                    {"b:stable:oc a:stable:c", func(w *workload) { w.Annotations[historyKey] = "0" }, nil, "a=stable b=stable open:a0 open:b1", ""},
+		"finished undo":           {"b:stable: a:stable:oo", func(w *workload) { w.Annotations[historyKey] = "0" }, nil, "a=stable", ""},
+		"promoted after a revert": {"x:: y:: a:stable: b:stable:oo", func(w *workload) { w.Annotations[historyKey], w.replicaSets[1].Annotations[historyKey] = "2", "1" }, nil, "a=stable b=stable", ""},
+		"above maxSurge":          {"a:stable:oo b:held:cc", func(w *workload) { w.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromString("25%")) }, nil, "a=stable b=held scale:b=1", ""},
+		"rejected, restarted":     {"a:stable:oo b:rejected: c::c", restartOfB, running, "a=stable b=rejected c=rejected progressing:False CanaryRolledBack", "--to-revision=1"},
+		"restarted at zero":       {"a:stable: b:rejected: c::cc", restartOfB, nil, "a=stable b=rejected c=rejected scale:a=2 progressing:False CanaryRolledBack", "rolled back"},
+		"restart stays rejected":  {"a:stable:oo b:rejected: c:rejected:c", restartOfB, promoted, "a=stable b=rejected c=rejected progressing:False", "rolled back"},
+		"lost records":            {"a::oc b::c", nil, nil, "a=stable b=held open:a1 CanaryStarted", ""},
+		"Recreate":                {held, recreate, nil, skipped, "strategy.type"},
+		"a leak":                  {fresh, leaky, nil, skipped, "a leak"},
+		"a later leak":            {held, leaky, running, "a=stable b=held", "a leak"},
+		"not automatic":           {held, nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_HELD}, skipped, ""},
+		"idle, not automatic":     {"a:stable:oo", nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_SERVING}, "a=stable", "no automatic rollouts"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := build(c.replicaSets)
@@ -175,6 +181,15 @@ func TestEndpoints(t *testing.T) {
 	}
 	if after["a0"].Variant != "b" || after["d1"].Healthy || !after["d1"].CrashLoop {
 		t.Errorf("got %v", after)
+	}
+}
+
+func TestARestartOfARejectedVersionGetsNoTraffic(t *testing.T) {
+	w := build("a:stable:oo b:rejected: c::c")
+	w.replicaSets[0].Annotations[fingerprintKey] = "b"
+	p := decide(w, answer{request: decide(w, answer{}, now).request, status: promoted}, now)
+	if p.request.Canary != nil || p.request.Stable.Name != "a" || !p.endpoints["c0"].Hidden {
+		t.Errorf("got the request %v and the endpoints %v", p.request, p.endpoints)
 	}
 }
 

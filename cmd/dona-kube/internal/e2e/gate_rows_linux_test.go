@@ -64,6 +64,20 @@ var rows = map[string]func(app){
 		a.edit(`{"template": {"metadata": {"labels": {"dodona/variant": "` + a.pod("v1").Labels["pod-template-hash"] + `"}}, "spec": {"readinessGates": null}}}`)
 		a.awaitComplete("v1")
 	},
+	"rejected": func(a app) {
+		a.startCanary()
+		a.rollBack()
+		a.awaitFailure("requested by the test")
+		a.scale(0)
+		a.awaitPods("")
+		a.run(a.kubectl("rollout restart deployment/web"))
+		a.awaitEvents("RolledBack RolledBack Skipped Started")
+		a.scale(4)
+		a.awaitPods("v1 4/4, v2 0/1")
+		a.awaitAlarm("--to-revision=1")
+		a.run(a.kubectl("rollout undo deployment/web --to-revision=1"))
+		a.awaitComplete("v1")
+	},
 	"crash": func(a app) {
 		a.deploy()
 		defer a.keepReady(4)()
@@ -215,7 +229,7 @@ func testRollback(a app) {
 	a.scale(0) // neither this nor the churn releases v2 or clears the failure
 	a.awaitPods("")
 	a.scale(2)
-	a.awaitPods(`v1 2/2, v2 0/\d`)
+	a.awaitPods("v1 2/2, v2 0/1")
 	a.awaitFailure("requested by the test")
 	a.run(a.kubectl("rollout undo deployment/web"))
 	a.awaitComplete("v1")
