@@ -98,6 +98,12 @@ func (a *attempt) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// buffered reports whether the next read is known not to wait.
+func (a *attempt) buffered() bool {
+	body, ok := a.body.(interface{ Buffered() int }) // from the transport of dona proxy
+	return ok && body.Buffered() > 0 || a.body == http.NoBody
+}
+
 // resetEndsRejection reports whether err is the regular end of an error response that lasts
 // until its connection closes. Closing with an unread upload resets the connection.
 func (a *attempt) resetEndsRejection(err error) bool {

@@ -146,7 +146,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	}
 	// An HTTP/2 transport has to close the body to end a stream whose client is not sending.
 	if x.out.Body != nil && r.ProtoMajor != 2 {
-		x.out.Body = &borrowedBody{Reader: r.Body}
+		x.out.Body = &borrowedBody{Reader: x.out.Body}
 		defer closeBody(x.out.Body)
 	}
 	if i.config.Rewrite != nil {

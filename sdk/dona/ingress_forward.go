@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
@@ -119,7 +120,9 @@ func (x *forwarding) send(upstream *ingressUpstream, sticky bool) (err error) {
 func (x *forwarding) switchProtocols(w http.ResponseWriter, errorLog *log.Logger) {
 	defer closeBody(x.response.Body)
 	proxy := httputil.ReverseProxy{Rewrite: func(*httputil.ProxyRequest) {}, Transport: x, ErrorHandler: x.failed, ErrorLog: errorLog}
-	proxy.ServeHTTP(w, x.proxied.Out)
+	req := *x.proxied.Out
+	req.Trailer = nil // the upload may still write to it
+	proxy.ServeHTTP(w, &req)
 }
 
 // RoundTrip gives switchProtocols the response that has already arrived.
@@ -150,17 +153,32 @@ func (x *forwarding) relay(w http.ResponseWriter) {
 	}
 }
 
-// copyBody flushes a response of unknown length whenever it may have to wait for more.
+// flushDelay is how long a part of a response of known length waits for the next part.
+const flushDelay = 10 * time.Millisecond
+
+// readBody flushes w if the read has to wait. A response that arrived whole is not flushed early.
+func (x *forwarding) readBody(w http.ResponseWriter, p []byte, stream bool) (int, error) {
+	if stream {
+		_ = http.NewResponseController(w).Flush() // the next write fails too
+	} else if a, ok := x.response.Body.(*attempt); !ok || !a.buffered() {
+		flushed := make(chan error, 1)
+		timer := time.AfterFunc(flushDelay, func() { flushed <- http.NewResponseController(w).Flush() })
+		defer func() {
+			if !timer.Stop() {
+				<-flushed
+			}
+		}()
+	}
+	return x.response.Body.Read(p)
+}
+
 func (x *forwarding) copyBody(w http.ResponseWriter) error {
 	resp := x.response
 	events := strings.HasPrefix(contentType(resp.Header), "text/event-stream")
 	buffer := getBuffer(events || 0 <= resp.ContentLength && resp.ContentLength <= 2*smallBuffer)
 	defer putBuffer(buffer)
 	for {
-		if events || resp.ContentLength < 0 {
-			_ = http.NewResponseController(w).Flush() // the next write fails too
-		}
-		n, err := resp.Body.Read(buffer)
+		n, err := x.readBody(w, buffer, events || resp.ContentLength < 0)
 		if n > 0 {
 			if _, err := w.Write(buffer[:n]); err != nil {
 				return err

@@ -3,6 +3,7 @@ package dona_test
 import (
 	"bufio"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -23,8 +24,17 @@ func (c *cannedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	c.sent = sent.String()
-	return http.ReadResponse(bufio.NewReader(strings.NewReader(c.response)), r)
+	resp, err := http.ReadResponse(bufio.NewReader(strings.NewReader(c.response)), r)
+	if err == nil {
+		resp.Body = arrivedBody{resp.Body}
+	}
+	return resp, err
 }
+
+// arrivedBody never waits, so a stall of the machine does not cause a flush.
+type arrivedBody struct{ io.ReadCloser }
+
+func (arrivedBody) Buffered() int { return 1 }
 
 func TestIngressForwardsLikeReverseProxy(t *testing.T) {
 	h := startHost(t)

@@ -2,6 +2,8 @@ package dona
 
 import (
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -16,7 +18,10 @@ import (
 // maxQueryParameters is the most that package url parses.
 const maxQueryParameters = 10000
 
-var invalidInPath = regexp.MustCompile(`[^\w%/.~!$&'()*+,;=:@[\]-]+`)
+var (
+	forwardingField = regexp.MustCompile(`(?i)^(forwarded$|x.forwarded.|x.real.ip$)`)
+	invalidInPath   = regexp.MustCompile(`[^\w%/.~!$&'()*+,;=:@[\]-]+`)
+)
 
 // prepare makes the outbound request. Its URL and header are copies.
 func (x *forwarding) prepare(in *http.Request, scheme string) error {
@@ -33,6 +38,11 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 	out.URL, out.Header, out.Trailer, out.Close = &x.url, x.outboundHeader(in), in.Trailer.Clone(), false
 	if in.ContentLength == 0 {
 		out.Body = nil
+	} else if len(in.Trailer) > 0 {
+		maps.DeleteFunc(out.Trailer, func(name string, _ []string) bool {
+			return !httpguts.ValidTrailerHeader(name) || forwardingField.MatchString(name)
+		})
+		out.Body, out.ContentLength, out.TransferEncoding = trailerBody{in.Body, in.Trailer, out.Trailer}, -1, []string{"chunked"}
 	}
 	if !httpguts.HeaderValuesContainsToken(in.Header["Connection"], "Upgrade") {
 		return nil
@@ -55,6 +65,24 @@ func escapeRawPath(raw string) string {
 		return ""
 	}
 	return invalidInPath.ReplaceAllStringFunc(raw, url.PathEscape)
+}
+
+// trailerBody fills in the announced trailers, whose values arrive at the end of the body.
+type trailerBody struct {
+	io.ReadCloser
+	from, to http.Header
+}
+
+func (b trailerBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF { //nolint:errorlint // as io.Reader specifies
+		for name, values := range b.to {
+			if values == nil {
+				b.to[name] = b.from[name]
+			}
+		}
+	}
+	return n, err
 }
 
 func (x *forwarding) outboundHeader(in *http.Request) http.Header {

@@ -225,6 +225,9 @@ func (x *exchange) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Buffered returns the number of bytes that have been received but not read.
+func (x *exchange) Buffered() int { return len(x.reader.Buffered()) }
+
 // releaseBuffer returns an empty read buffer to its pool, because a stream may be quiet for long.
 func (x *exchange) releaseBuffer() {
 	if len(x.reader.Buffered()) == 0 {

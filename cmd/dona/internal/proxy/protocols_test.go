@@ -49,6 +49,14 @@ func application(w http.ResponseWriter, r *http.Request) {
 		}
 	case "/a|b/c", "/x|/../admin", "/é/":
 		fmt.Fprint(w, r.RequestURI)
+	case "/request-trailers":
+		body, _ := io.ReadAll(r.Body)
+		fmt.Fprint(w, string(body), r.Trailer)
+	case "/slow":
+		w.Header().Set("Content-Length", "8000")
+		fmt.Fprint(w, r.URL.RawQuery)
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
 	case "/hang":
 		<-r.Context().Done()
 	case "/cut":
@@ -112,6 +120,8 @@ func (p protocol) testExchanges(t *testing.T) {
 		req.Host, req.Header = "shop.test", http.Header{"Via": {"1.1 cdn"}, "X-Twice": {"a", "b"}, "User-Agent": nil, "X-Forwarded-For": {"192.0.2.7"}, "Proxy-Authorization": {"secret"}}
 		if strings.Contains(path, "|") {
 			req.URL.Opaque = path // or the client would escape it
+		} else if path == "/request-trailers" {
+			req.Trailer = http.Header{"X-S": {"1"}, "X-Forwarded-For": {"192.0.2.7"}}
 		}
 		resp, err := transport.RoundTrip(req)
 		systest.Must(t, err)
@@ -130,6 +140,19 @@ func (p protocol) testExchanges(t *testing.T) {
 	for _, path := range []string{"/a|b%2Fc", "/x|/%2e%2e%2Fadmin"} {
 		_, got = fetch("GET", path, nil)
 		equal(t, "path", got, "200 "+strings.ReplaceAll(path, "|", "%7C"))
+	}
+	bodies := []io.Reader{io.MultiReader(strings.NewReader("ab"))}
+	if p.via == "2" {
+		bodies = append(bodies, strings.NewReader("ab")) // HTTP/2 allows trailers with a length
+	}
+	for _, body := range bodies {
+		_, got = fetch("POST", "/request-trailers", body)
+		equal(t, "request trailers", got, "200 abmap[X-S:[1]]")
+	}
+	for _, start := range []string{"", "one"} {
+		resp = call("GET", "/slow?"+start, nil)
+		expect(t, resp.Body, start)
+		systest.Must(t, resp.Body.Close())
 	}
 	resp, got = fetch("HEAD", "/200", nil)
 	equal(t, "HEAD", fmt.Sprint(got, resp.ContentLength), "200 4")
