@@ -70,8 +70,11 @@ func proxyJob() ([]row, string, error) {
 		return nil, "", err
 	}
 	admin := donav1.NewControlPlaneClient(s.conn)
-	if _, err := admin.StartRollout(context.Background(), &donav1.StartRolloutRequest{
-		Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 5, MinRequests: 20,
+	if err := s.until("the rollout to start", func() error {
+		_, err := admin.StartRollout(context.Background(), &donav1.StartRolloutRequest{
+			Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 5, MinRequests: 20,
+		})
+		return err
 	}); err != nil {
 		return nil, "", err
 	}
