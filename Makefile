@@ -41,7 +41,7 @@ ALL_PKGS := ./cmd/internal/systest/{cli,twohosts} ./host/pool ./plugins ./builti
 # Packages that share state between goroutines on the request and storage paths.
 RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
   ./host/store/{embedded,redis} ./plugins ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
-  ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{proxy,register} \
+  ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{endpoint,proxy,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.

@@ -27,7 +27,7 @@ func gatewaysJob() ([]row, string, error) {
 		if s.end(); err != nil {
 			return nil, "", err
 		}
-		text += fmt.Sprintf("With %d of them, the gateways served %d requests in %s, and the host received every outcome.\n", n, requests, sizingRun)
+		text += fmt.Sprintf("- %s: %d requests in %s, and the host received every outcome.\n", []string{"One gateway", "Four gateways"}[i], requests, sizingRun)
 	}
 	return []row{
 		{work: "host CPU per request, four gateways", ours: host[1], peer: host[0], unit: "µs", what: "one gateway"},
