@@ -98,9 +98,9 @@ func (x *forwarding) send(upstream *ingressUpstream, sticky bool) (err error) {
 		base = upstream.http2
 	}
 	if sticky {
-		x.response, err = x.hop.sendSticky(base, req)
+		x.response, err = x.hop.sendSticky(base, req) //nolint:bodyclose // relay or switchProtocols closes it
 	} else {
-		x.response, err = x.hop.send(base, req)
+		x.response, err = x.hop.send(base, req) //nolint:bodyclose // the same
 	}
 	x.result.Endpoint = x.hop.endpoint
 	x.mu.Lock()

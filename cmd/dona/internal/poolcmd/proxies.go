@@ -157,7 +157,7 @@ func proxyArg(cmd *cobra.Command, args []string) error {
 func proxyID(c *cliapp.Conn, arg string) (string, error) {
 	want, err := proxylist.ParseLine(arg, false)
 	if err != nil {
-		return arg, nil // an ID
+		return arg, nil //nolint:nilerr // it is not an address, so it is an ID
 	}
 	all, err := listProxies(c, &controlplanev1.ListProxiesRequest{Query: want.Address()}, maxLimit)
 	var ids []string

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// ErrReplaced, as the cause of Serve's context, means that another process now accepts
+// ErrReplaced is the cause of Serve's context when another process now accepts
 // connections on the same listeners. The server drains without delay and stays ready.
 var ErrReplaced = errors.New("another proxy took over the listeners")
 

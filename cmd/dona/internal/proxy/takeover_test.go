@@ -151,7 +151,7 @@ func TestFailedTakeoverLeavesTheProxyRunning(t *testing.T) {
 		systest.Eventually(t, func() error {
 			out, err := c.command(append([]string{"proxy", "--service", "web"}, test[1:]...)...).CombinedOutput()
 			if err == nil || !strings.Contains(string(out), test[0]) {
-				return fmt.Errorf("%v: %v: %s", test, err, out)
+				return fmt.Errorf("%v: %w: %s", test, err, out)
 			}
 			return nil
 		})

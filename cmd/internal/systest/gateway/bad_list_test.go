@@ -268,7 +268,7 @@ func getHello(client *http.Client, timeout time.Duration, address string) error 
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if body, err := io.ReadAll(resp.Body); err != nil || string(body) != "hello" {
-		return fmt.Errorf("%s: status %d, body %q, error %v", address, resp.StatusCode, body, err)
+		return fmt.Errorf("%s: status %d, body %q, error %w", address, resp.StatusCode, body, err)
 	}
 	return nil
 }
