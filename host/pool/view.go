@@ -143,7 +143,9 @@ func (p *Pool) fill(tx store.ReadTx, v *view, have *published, proxies []*statev
 			continue
 		}
 		u, _ := have.config.Upstream(s.Upstream)
-		snapshot.Proxies = append(snapshot.Proxies, message(s, u, h.version))
+		proxy := message(s, u, h.version)
+		proxy.ProtocolHint = false // only checks use it, and the checksum does not cover it
+		snapshot.Proxies = append(snapshot.Proxies, proxy)
 	}
 	slices.SortFunc(snapshot.Proxies, func(a, b *controlplanev1.Proxy) int { return strings.Compare(a.ProxyId, b.ProxyId) })
 	slices.SortFunc(snapshot.Credentials, func(a, b *controlplanev1.Credential) int { return strings.Compare(a.SecretRef, b.SecretRef) })

@@ -181,19 +181,19 @@ func TestHostile(t *testing.T) {
 		}, "FAILURE TIMEOUT"},
 		{"drips a body", func(c net.Conn) int {
 			opening(c)
-			_, _ = io.WriteString(c, answer)
+			_, _ = io.WriteString(c, answer+"b") // one write, so that BASIC always sees the body
 			return talk.Endless(c, "b", 20*time.Millisecond)
 		}, map[string]string{
 			"https": "FAILURE TLS", "grpc, TLS": "FAILURE TLS", "tls": "FAILURE TLS", "proxy, BASIC, HTTPS": "FAILURE TLS", "proxy, TARGET, https": "FAILURE TLS",
-			"grpc": "FAILURE PROTOCOL", "proxy, BASIC, SOCKS5": "FAILURE PROTOCOL", "proxy, BASIC": "SUCCESS", "proxy, TARGET": "SUCCESS",
+			"grpc": "FAILURE PROTOCOL", "proxy, BASIC, SOCKS5": "FAILURE PROTOCOL", "proxy, BASIC": "FAILURE PROTOCOL", "proxy, TARGET": "SUCCESS",
 		}, "FAILURE TIMEOUT"},
 		{"a body without end", func(c net.Conn) int {
 			opening(c)
-			_, _ = io.WriteString(c, answer)
+			_, _ = io.WriteString(c, answer+"b")
 			return talk.Endless(c, chunk, 0)
 		}, map[string]string{
 			"https": "FAILURE TLS", "grpc, TLS": "FAILURE TLS", "tls": "FAILURE TLS", "proxy, BASIC, HTTPS": "FAILURE TLS", "proxy, TARGET, https": "FAILURE TLS",
-			"proxy, BASIC": "SUCCESS", "proxy, TARGET": "SUCCESS",
+			"proxy, BASIC": "FAILURE PROTOCOL", "proxy, TARGET": "SUCCESS",
 		}, "FAILURE PROTOCOL"},
 		{"huge headers", func(c net.Conn) int {
 			opening(c)

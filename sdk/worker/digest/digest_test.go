@@ -100,7 +100,7 @@ func TestEveryFieldCounts(t *testing.T) {
 		for i := range fields.Len() {
 			f := fields.Get(i)
 			name := at + "." + string(f.Name())
-			if name == ".routings.plan.generation" {
+			if name == ".routings.plan.generation" || name == ".proxies.protocol_hint" { // snapshots never set the hint
 				continue
 			}
 			switch {
