@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -111,6 +112,12 @@ func cachedOnly(stream grpc.ClientStream) bool {
 
 // storeProblem reports whether a host is running but has no current configuration to send.
 func storeProblem(err error) bool { return errors.Is(err, errNoStore) || hasReason(err, "store") }
+
+// staleConnection reports whether a host rejected a call only because its connection was
+// opened with an earlier certificate. The next connection has the current one.
+func staleConnection(err error) bool {
+	return status.Code(err) == codes.Unauthenticated && strings.HasSuffix(err.Error(), "reconnect with a new one")
+}
 
 // hasReason reports whether a host's error carries a machine-readable reason.
 func hasReason(err error, reason string) bool {

@@ -72,7 +72,7 @@ func (s *Service) watch(ctx context.Context) {
 			continue // nothing is wrong with the host
 		}
 		s.client.note(h, err)
-		if storeProblem(err) {
+		if storeProblem(err) || staleConnection(err) {
 			retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
 		avoid, full = h.place, errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
