@@ -39,7 +39,9 @@ type fleet struct {
 
 func newFleet(t *testing.T, s *donav1.ConfigSnapshot, listening ...string) *fleet {
 	f := &fleet{Network: donatest.NewNetwork(t, s), t: t}
-	f.client = &http.Client{Transport: f.Client.Transport(dona.TransportConfig{Base: f.Transport()})}
+	base := f.Transport()
+	base.DisableKeepAlives = true // over bufconn, a server occasionally closes an idle connection under a POST
+	f.client = &http.Client{Transport: f.Client.Transport(dona.TransportConfig{Base: base})}
 	for _, id := range listening {
 		f.listen(id)
 	}
