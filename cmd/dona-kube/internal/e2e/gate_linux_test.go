@@ -85,10 +85,10 @@ var phases = map[string]phase{
 
 // TestOneDeployment runs each row in a namespace of its own, on one control plane.
 func TestOneDeployment(t *testing.T) {
-	r := install(t, false)
 	if _, err := exec.LookPath("kubectl"); err != nil {
 		t.Skip("missing tool: kubectl")
 	}
+	r := install(t, false)
 	r.manager.stop(os.Kill)
 	r.managerFlags = `--controllers disruption,horizontalpodautoscaling --kube-api-qps 500 --kube-api-burst 500
 		--horizontal-pod-autoscaler-sync-period 1s --horizontal-pod-autoscaler-downscale-stabilization 1s`
