@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
@@ -16,12 +17,12 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	if first && c.trial.ProxyID() == "" {
 		if c.trial = c.s.outliers.Trial(routing, c.kind(), retryable, c.hasBanned); c.trial.ProxyID() != "" {
 			if lease, _ := c.s.Routes.PickProxy(routing, c.trial.ProxyID()); lease != nil {
-				c.s.outliers.Advise(&c.advice, routing, c.kind(), false, retryable)
+				c.s.outliers.Advise(&c.advice, routing, c.kind(), outlier.Retry, retryable)
 				return lease, 0
 			}
 		}
 	}
-	c.s.outliers.Advise(&c.advice, routing, c.kind(), first, retryable)
+	c.s.outliers.Advise(&c.advice, routing, c.kind(), c.nextAttempt(), retryable)
 	if c.ipv6Only || c.q.Target.Addr.Is6() {
 		c.unable = routing.IPv4Only
 	}
@@ -46,6 +47,17 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 		return nil, allDenied
 	}
 	return lease, noneHealthy
+}
+
+// nextAttempt classifies the next pick. The last attempt always prefers a proven proxy.
+func (c *client) nextAttempt() outlier.Attempt {
+	switch {
+	case c.count == 0:
+		return outlier.First
+	case c.count == 1 && c.s.Limits.Retries > 1 && len(c.failures) == 1 && c.failures[0].Cause == outlier.Ban:
+		return outlier.AfterBan
+	}
+	return outlier.Retry
 }
 
 func (c *client) accepts(proxyID string) bool {

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
+	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -44,6 +46,33 @@ func TestHealthyPoolSpreadsItsLoad(t *testing.T) {
 			if got[m.id] != 2 {
 				t.Fatalf("%d proxies: responses %v", n, got)
 			}
+		}
+	}
+}
+
+// A site that bans one exit should not see the previous exit again before the others.
+func TestBanKeepsTheRotationInOrder(t *testing.T) {
+	for banned := range 4 {
+		p := startMocks(t, 4, nil)
+		p.mocks[banned].fault.Store(429)
+		working := slices.Delete(slices.Clone(p.mocks), banned, banned+1)
+		for i := range 9 {
+			if got, want := p.do(getShop).header.Get(wire.ProxyIDHeader), working[i%3].id; got != want {
+				t.Errorf("proxy %d is banned: request %d used %s, want %s", banned, i, got, want)
+				break
+			}
+		}
+	}
+}
+
+func TestLastAttemptAfterBansUsesAProvenProxy(t *testing.T) {
+	for _, retries := range []int{1, 2} {
+		p := startMocks(t, 20, func(o *forward.Options, _ *rule) { o.Limits.Retries = retries })
+		for _, m := range p.mocks[1:] {
+			m.fault.Store(429)
+		}
+		if got := p.repeat(30, getShop); got[p.mocks[0].id] != 30 {
+			t.Errorf("%d retries: responses %v", retries, got)
 		}
 	}
 }

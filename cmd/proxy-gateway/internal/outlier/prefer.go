@@ -90,9 +90,21 @@ func (d *Detector) Prefers(a *Advice, proxyID string) bool {
 	return d.marksOf(proxyID)&(a.need|a.lack) == a.need
 }
 
+// Attempt is what a pick is for.
+type Attempt int
+
+// The kinds of attempt.
+const (
+	First Attempt = iota
+	Retry
+	// AfterBan is a retry that may fail too. A ban does not suggest that other proxies are
+	// bad, and a site that bans exits should not see the few proven ones out of turn.
+	AfterBan
+)
+
 // Advise updates a before a pick. The caller must pass a to Record.
-func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, retryable bool) {
-	if a.need, a.lack = 0, 0; !first {
+func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, attempt Attempt, retryable bool) {
+	if a.need, a.lack = 0, 0; attempt == Retry {
 		a.need = provenMark(kind)
 	}
 	if !d.tracking.Load() {
@@ -109,7 +121,10 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, first, 
 		a.need |= provenMark(Tunnel)
 		a.debt = maxDebt // they no longer meet the bad proxies, so their own debt understates the risk
 	}
-	if !first || a.charged {
+	if attempt == AfterBan && t.debt > 0 {
+		a.need |= provenMark(kind)
+	}
+	if attempt != First || a.charged {
 		return
 	}
 	switch t.debt = max(t.debt-1, 0); {

@@ -117,7 +117,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	}
 	if res.ProxyID != "" {
 		d.successes++
-		t.retried = t.retried || len(res.Failures) > 0
+		t.retried = t.retried || len(res.Failures) > 0 && res.Advice.Selective()
 		if r := d.records[key{proxyID: res.ProxyID}]; r != nil && res.refutes(r) {
 			r.streak[res.Kind] = 0
 		}
