@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unique"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
@@ -129,6 +130,8 @@ func (v *inventory) fetch(ctx context.Context, ids []string, updates map[string]
 				if err := store.Parse(keys[i], rec, next.state); err != nil {
 					return err
 				}
+				// Parsing copies strings that every mirrored proxy would otherwise keep twice.
+				next.state.Id, next.state.Upstream = ids[i], unique.Make(next.state.Upstream).Value()
 			}
 			updates[ids[i]] = next
 		}

@@ -6,11 +6,11 @@ import (
 )
 
 // hashMap is an unordered map with the copy-on-write behaviour of [tree]. It is a hash
-// trie: a lookup among a million keys visits five nodes and compares one key.
+// trie: a lookup among a million keys visits seven nodes and compares one key.
 type hashMap[V any] struct{ root *hashNode[V] }
 
 const (
-	branchBits = 4
+	branchBits = 3
 	branchMask = 1<<branchBits - 1
 	maxBucket  = 16 // entries; a larger bucket is split
 )
@@ -116,19 +116,34 @@ func (n *hashNode[V]) own(e edit) *hashNode[V] {
 	return &hashNode[V]{owner: e, entries: slices.Clone(n.entries)}
 }
 
+// with returns the bucket with one more entry. Unlike append, it leaves no spare capacity:
+// most buckets are copied before they grow again.
+func (n *hashNode[V]) with(e edit, entry hashEntry[V]) *hashNode[V] {
+	var entries []hashEntry[V]
+	if n != nil {
+		entries = n.entries
+	}
+	if n == nil || n.owner != e {
+		n = &hashNode[V]{owner: e}
+	}
+	n.entries = slices.Concat(entries, []hashEntry[V]{entry})
+	return n
+}
+
 // insert and remove return the node that replaces n.
 func (n *hashNode[V]) insert(e edit, shift uint, entry hashEntry[V]) *hashNode[V] {
-	n = n.own(e)
-	if n.children != nil {
+	if n != nil && n.children != nil {
+		n = n.own(e)
 		child := &n.children[entry.hash>>shift&branchMask]
 		*child = (*child).insert(e, shift+branchBits, entry)
 		return n
 	}
 	if i := n.find(entry.hash, entry.key); i >= 0 {
+		n = n.own(e)
 		n.entries[i].value = entry.value
 		return n
 	}
-	if n.entries = append(n.entries, entry); len(n.entries) > maxBucket && shift < 64 {
+	if n = n.with(e, entry); len(n.entries) > maxBucket && shift < 64 {
 		entries := n.entries
 		n.entries, n.children = nil, new([1 << branchBits]*hashNode[V])
 		for _, moved := range entries {
