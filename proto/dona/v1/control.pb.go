@@ -588,7 +588,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28, 0}
 }
 
 type AnalysisQuery_When int32
@@ -637,7 +637,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -704,7 +704,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type RolloutStatus_State int32
@@ -771,7 +771,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -823,7 +823,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type Deployment_State int32
@@ -881,7 +881,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 type EndpointHealth_State int32
@@ -933,7 +933,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type Empty struct {
@@ -2717,6 +2717,8 @@ type SetFlagRequest struct {
 	Rule            *FlagRule              `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	Delete          bool                   `protobuf:"varint,2,opt,name=delete,proto3" json:"delete,omitempty"`
 	ExpectedVersion uint64                 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // the FlagRule.version last read; 0 = unconditional; FAILED_PRECONDITION on a mismatch
+	Reason          string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                           // optional; kept in the flag's history
+	Info            *FlagInfo              `protobuf:"bytes,5,opt,name=info,proto3" json:"info,omitempty"`                                               // absent = keep the stored one
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2772,6 +2774,81 @@ func (x *SetFlagRequest) GetExpectedVersion() uint64 {
 	return 0
 }
 
+func (x *SetFlagRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *SetFlagRequest) GetInfo() *FlagInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+// What the host keeps beside the definition of a flag or segment. Snapshots omit it.
+type FlagInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Description   string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	ServerOnly    bool                   `protobuf:"varint,3,opt,name=server_only,json=serverOnly,proto3" json:"server_only,omitempty"` // hidden from the OFREP tokens that browsers use
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlagInfo) Reset() {
+	*x = FlagInfo{}
+	mi := &file_dona_v1_control_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlagInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlagInfo) ProtoMessage() {}
+
+func (x *FlagInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
+func (*FlagInfo) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *FlagInfo) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *FlagInfo) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *FlagInfo) GetServerOnly() bool {
+	if x != nil {
+		return x.ServerOnly
+	}
+	return false
+}
+
 type StatsBatch struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Calls      []*CallOutcome         `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
@@ -2787,13 +2864,14 @@ type StatsBatch struct {
 	// replaces the reporter's previous one, which also expires after 10 s.
 	Open          []*OpenCalls `protobuf:"bytes,8,rep,name=open,proto3" json:"open,omitempty"`
 	CallerZone    string       `protobuf:"bytes,9,opt,name=caller_zone,json=callerZone,proto3" json:"caller_zone,omitempty"` // empty = unknown
+	FlagUses      []*FlagUse   `protobuf:"bytes,10,rep,name=flag_uses,json=flagUses,proto3" json:"flag_uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2883,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2896,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -2884,6 +2962,74 @@ func (x *StatsBatch) GetCallerZone() string {
 	return ""
 }
 
+func (x *StatsBatch) GetFlagUses() []*FlagUse {
+	if x != nil {
+		return x.FlagUses
+	}
+	return nil
+}
+
+// Records that a flag was evaluated since the previous batch, with or without a unit.
+type FlagUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`
+	TypeErrors    uint32                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"` // evaluations with an attribute that a rule could not use
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlagUse) Reset() {
+	*x = FlagUse{}
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlagUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlagUse) ProtoMessage() {}
+
+func (x *FlagUse) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
+func (*FlagUse) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *FlagUse) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *FlagUse) GetFlag() string {
+	if x != nil {
+		return x.Flag
+	}
+	return ""
+}
+
+func (x *FlagUse) GetTypeErrors() uint32 {
+	if x != nil {
+		return x.TypeErrors
+	}
+	return 0
+}
+
 type OpenCalls struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2897,7 +3043,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3055,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3068,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -2981,7 +3127,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +3139,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3152,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -3117,7 +3263,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3275,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3288,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -3220,7 +3366,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3378,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3391,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -3330,7 +3476,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3488,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3355,7 +3501,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -3397,7 +3543,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3555,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3568,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -3488,7 +3634,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3500,7 +3646,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3513,7 +3659,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -3730,7 +3876,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3888,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +3901,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -3803,7 +3949,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +3961,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +3974,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -3955,7 +4101,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3967,7 +4113,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3980,7 +4126,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -4043,7 +4189,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4055,7 +4201,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4068,7 +4214,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -4259,7 +4405,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4271,7 +4417,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4284,7 +4430,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -4388,7 +4534,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4400,7 +4546,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4413,7 +4559,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -4492,7 +4638,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4504,7 +4650,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4517,7 +4663,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -4570,7 +4716,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4582,7 +4728,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4595,7 +4741,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Artifact) GetService() string {
@@ -4659,7 +4805,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4671,7 +4817,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4684,7 +4830,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -4730,7 +4876,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4742,7 +4888,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4755,7 +4901,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Release) GetService() string {
@@ -4826,7 +4972,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4838,7 +4984,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4851,7 +4997,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -4927,7 +5073,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4939,7 +5085,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4952,7 +5098,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Deployment) GetId() string {
@@ -5031,7 +5177,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5043,7 +5189,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5056,7 +5202,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -5106,7 +5252,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5118,7 +5264,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5131,7 +5277,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -5183,7 +5329,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5341,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5354,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -5304,7 +5450,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5316,7 +5462,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5329,7 +5475,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -5364,7 +5510,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5522,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5535,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -5516,7 +5662,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5528,7 +5674,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5541,7 +5687,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -5583,7 +5729,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5595,7 +5741,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5608,7 +5754,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -5698,7 +5844,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5710,7 +5856,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5723,7 +5869,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -5802,7 +5948,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5960,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5973,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -5878,7 +6024,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +6036,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +6049,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -5953,7 +6099,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5965,7 +6111,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5978,7 +6124,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Ingress) GetService() string {
@@ -6019,7 +6165,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6177,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6190,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -6070,7 +6216,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6082,7 +6228,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6095,7 +6241,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -6116,7 +6262,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6128,7 +6274,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6141,7 +6287,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SharedService) GetService() string {
@@ -6174,7 +6320,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6332,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6345,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -6218,7 +6364,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6376,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6389,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -6262,7 +6408,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6420,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6433,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -6306,7 +6452,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6318,7 +6464,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6331,7 +6477,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -6351,7 +6497,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6363,7 +6509,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6376,7 +6522,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -6403,7 +6549,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6415,7 +6561,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6428,7 +6574,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -6455,7 +6601,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6467,7 +6613,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6480,7 +6626,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -6505,7 +6651,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6663,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6676,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 type ListServicesReply struct {
@@ -6542,7 +6688,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6700,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6713,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -6592,7 +6738,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6604,7 +6750,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6617,7 +6763,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -6682,7 +6828,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +6840,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +6853,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -6965,11 +7111,18 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12OPERATOR_SEMVER_LT\x10\v\x12\x16\n" +
 	"\x12OPERATOR_SEMVER_GE\x10\f\x12\x11\n" +
 	"\rOPERATOR_CIDR\x10\r\x12\x14\n" +
-	"\x10OPERATOR_MATCHES\x10\x0e\"z\n" +
+	"\x10OPERATOR_MATCHES\x10\x0e\"\xb9\x01\n" +
 	"\x0eSetFlagRequest\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12\x16\n" +
 	"\x06delete\x18\x02 \x01(\bR\x06delete\x12)\n" +
-	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\"\x82\x03\n" +
+	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12%\n" +
+	"\x04info\x18\x05 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\"c\n" +
+	"\bFlagInfo\x12 \n" +
+	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
+	"\vserver_only\x18\x03 \x01(\bR\n" +
+	"serverOnly\"\xb1\x03\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -6982,7 +7135,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tabandoned\x18\a \x03(\v2\x14.dona.v1.CallOutcomeR\tabandoned\x12&\n" +
 	"\x04open\x18\b \x03(\v2\x12.dona.v1.OpenCallsR\x04open\x12\x1f\n" +
 	"\vcaller_zone\x18\t \x01(\tR\n" +
-	"callerZone\"\x92\x01\n" +
+	"callerZone\x12-\n" +
+	"\tflag_uses\x18\n" +
+	" \x03(\v2\x10.dona.v1.FlagUseR\bflagUses\"X\n" +
+	"\aFlagUse\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
+	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
+	"\vtype_errors\x18\x03 \x01(\rR\n" +
+	"typeErrors\"\x92\x01\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
@@ -7479,7 +7639,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -7518,67 +7678,69 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*SplitShare)(nil),                   // 34: dona.v1.SplitShare
 	(*TargetingRule)(nil),                // 35: dona.v1.TargetingRule
 	(*SetFlagRequest)(nil),               // 36: dona.v1.SetFlagRequest
-	(*StatsBatch)(nil),                   // 37: dona.v1.StatsBatch
-	(*OpenCalls)(nil),                    // 38: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 39: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 40: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 41: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 42: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 43: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 44: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 45: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 46: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 47: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 48: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 49: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 50: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 51: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 52: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 53: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 54: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 55: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 56: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 57: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 58: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 59: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 60: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 61: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 62: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 63: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 64: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 65: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 66: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 67: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 68: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 69: dona.v1.IngressRules
-	(*SharedService)(nil),                // 70: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 71: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 72: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 73: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 74: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 75: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 76: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 77: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 78: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 79: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 80: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 81: dona.v1.AttestationReply
-	nil,                                  // 82: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 83: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 84: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 85: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 86: dona.v1.Release.ConfigEntry
-	nil,                                  // 87: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 88: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 89: google.protobuf.Struct
+	(*FlagInfo)(nil),                     // 37: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 38: dona.v1.StatsBatch
+	(*FlagUse)(nil),                      // 39: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 40: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 41: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 42: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 43: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 44: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 45: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 46: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 47: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 48: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 49: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 50: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 51: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 52: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 53: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 54: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 55: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 56: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 57: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 58: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 59: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 60: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 61: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 62: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 63: dona.v1.StatusReply
+	(*CheckStatus)(nil),                  // 64: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 65: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 66: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 67: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 68: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 69: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 70: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 71: dona.v1.IngressRules
+	(*SharedService)(nil),                // 72: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 73: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 74: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 75: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 76: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 77: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 78: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 79: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 80: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 81: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 82: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 83: dona.v1.AttestationReply
+	nil,                                  // 84: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 85: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 86: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 87: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 88: dona.v1.Release.ConfigEntry
+	nil,                                  // 89: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 90: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 91: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	82,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	84,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	88,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	90,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -7599,109 +7761,111 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	34,  // 23: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
 	33,  // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
 	30,  // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	39,  // 26: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	40,  // 27: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	41,  // 28: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	42,  // 29: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	39,  // 30: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	38,  // 31: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	1,   // 32: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 33: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	46,  // 34: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	45,  // 35: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 36: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	89,  // 37: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 38: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 39: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 40: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	49,  // 41: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	45,  // 42: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 43: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	83,  // 44: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	84,  // 45: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	85,  // 46: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	86,  // 47: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 48: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	44,  // 49: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 50: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 51: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 52: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	89,  // 53: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	89,  // 54: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 55: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	48,  // 56: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	50,  // 57: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	56,  // 58: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	66,  // 59: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	67,  // 60: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	70,  // 61: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	65,  // 62: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	64,  // 63: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	62,  // 64: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	87,  // 65: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	63,  // 66: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 67: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 68: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	89,  // 69: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	89,  // 70: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 71: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	42,  // 72: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	67,  // 73: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	52,  // 74: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	54,  // 75: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	16,  // 76: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 77: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	37,  // 78: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	68,  // 79: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 80: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 81: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	44,  // 82: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	47,  // 83: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 84: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	51,  // 85: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	53,  // 86: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	55,  // 87: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	57,  // 88: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	58,  // 89: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	59,  // 90: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	60,  // 91: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	60,  // 92: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	78,  // 93: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	71,  // 94: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	73,  // 95: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	75,  // 96: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	76,  // 97: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	77,  // 98: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	80,  // 99: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 100: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 101: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	43,  // 102: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	69,  // 103: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 104: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 105: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 106: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	48,  // 107: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 108: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	52,  // 109: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	54,  // 110: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	56,  // 111: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 112: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 113: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 114: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	61,  // 115: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	61,  // 116: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	79,  // 117: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	72,  // 118: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	74,  // 119: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 120: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 121: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 122: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	81,  // 123: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	100, // [100:124] is the sub-list for method output_type
-	76,  // [76:100] is the sub-list for method input_type
-	76,  // [76:76] is the sub-list for extension type_name
-	76,  // [76:76] is the sub-list for extension extendee
-	0,   // [0:76] is the sub-list for field type_name
+	37,  // 26: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	41,  // 27: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	42,  // 28: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	43,  // 29: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	44,  // 30: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	41,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	40,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	39,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	1,   // 34: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 35: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	48,  // 36: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	47,  // 37: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 38: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	91,  // 39: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 40: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 41: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 42: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	51,  // 43: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	47,  // 44: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 45: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	85,  // 46: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	86,  // 47: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	87,  // 48: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	88,  // 49: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 50: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	46,  // 51: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 52: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 53: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 54: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	91,  // 55: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	91,  // 56: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 57: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	50,  // 58: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	52,  // 59: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	58,  // 60: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	68,  // 61: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	69,  // 62: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	72,  // 63: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	67,  // 64: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	66,  // 65: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	64,  // 66: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	89,  // 67: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	65,  // 68: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 69: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 70: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	91,  // 71: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	91,  // 72: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 73: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	44,  // 74: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	69,  // 75: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	54,  // 76: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	56,  // 77: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	16,  // 78: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 79: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 80: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	70,  // 81: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 82: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 83: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	46,  // 84: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	49,  // 85: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 86: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	53,  // 87: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	55,  // 88: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	57,  // 89: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	59,  // 90: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	60,  // 91: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	61,  // 92: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	62,  // 93: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	62,  // 94: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	80,  // 95: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	73,  // 96: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	75,  // 97: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	77,  // 98: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	78,  // 99: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	79,  // 100: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	82,  // 101: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 102: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 103: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	45,  // 104: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	71,  // 105: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 106: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 107: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 108: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	50,  // 109: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 110: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	54,  // 111: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	56,  // 112: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	58,  // 113: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 114: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 115: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 116: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	63,  // 117: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	63,  // 118: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	81,  // 119: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	74,  // 120: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	76,  // 121: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 122: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 123: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 124: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	83,  // 125: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	102, // [102:126] is the sub-list for method output_type
+	78,  // [78:102] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7716,16 +7880,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[29].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[44].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[31].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[42].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[46].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   73,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1230,6 +1230,7 @@ func (x *VariantRecord) GetImage() string {
 type FlagState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rule          *v1.FlagRule           `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"` // rule.version is set when read, from the record's version
+	Info          *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1267,6 +1268,13 @@ func (*FlagState) Descriptor() ([]byte, []int) {
 func (x *FlagState) GetRule() *v1.FlagRule {
 	if x != nil {
 		return x.Rule
+	}
+	return nil
+}
+
+func (x *FlagState) GetInfo() *v1.FlagInfo {
+	if x != nil {
+		return x.Info
 	}
 	return nil
 }
@@ -1752,9 +1760,10 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"2\n" +
+	"\rSTAGE_RETIRED\x10\x03\"Y\n" +
 	"\tFlagState\x12%\n" +
-	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\"~\n" +
+	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12%\n" +
+	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\"~\n" +
 	"\aWeights\x120\n" +
 	"\aweights\x18\x01 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x1d\n" +
 	"\n" +
@@ -1828,9 +1837,10 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*v1.Endpoint)(nil),           // 26: dona.v1.Endpoint
 	(v1.VariantStatus_Outcome)(0), // 27: dona.v1.VariantStatus.Outcome
 	(*v1.FlagRule)(nil),           // 28: dona.v1.FlagRule
-	(*v1.VariantWeight)(nil),      // 29: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 30: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 31: dona.v1.Plan
+	(*v1.FlagInfo)(nil),           // 29: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),      // 30: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 31: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 32: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
@@ -1847,15 +1857,16 @@ var file_state_v1_service_proto_depIdxs = []int32{
 	0,  // 11: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
 	27, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
 	28, // 13: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	29, // 14: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	19, // 15: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	30, // 16: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	31, // 17: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	29, // 14: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	30, // 15: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	19, // 16: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	31, // 17: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	32, // 18: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
