@@ -74,6 +74,27 @@ func jsonNode(value any) *yaml.Node {
 	return n
 }
 
+// jsonValue converts a node that a codec wrote. Numbers keep all their digits.
+func jsonValue(n *yaml.Node) any {
+	switch {
+	case n.Kind == yaml.MappingNode:
+		m := map[string]any{}
+		for pair := range slices.Chunk(n.Content, 2) {
+			m[pair[0].Value] = jsonValue(pair[1])
+		}
+		return m
+	case n.Kind == yaml.SequenceNode:
+		items := []any{}
+		for _, item := range n.Content {
+			items = append(items, jsonValue(item))
+		}
+		return items
+	case n.Tag == "" && json.Valid([]byte(n.Value)):
+		return json.RawMessage(n.Value)
+	}
+	return n.Value
+}
+
 // readJSON differs from strict.Value.Any in that numbers keep all their digits.
 func readJSON(v strict.Value, depth int) any {
 	switch n := v.Node(); {

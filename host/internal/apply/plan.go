@@ -107,7 +107,7 @@ func (p *plan) resolveFlags() *spec {
 				final[key], invalid[key] = &donav1.FlagRule{Flag: key, Type: kind}, true
 				continue
 			}
-			f := copyFlag(&source[name].FlagRule)
+			f := copyFlag(&source[name].FlagRule, nil)
 			if f.Service, f.Flag = want.service, key; disabled[key] && !source[name].setsDisabled {
 				f.Disabled = true
 				p.warn("flag %s stays disabled; set disabled: false to enable it", name)

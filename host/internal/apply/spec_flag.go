@@ -22,7 +22,29 @@ const maxFlagValues = 128
 // flag is a flag or a segment.
 type flag struct {
 	donav1.FlagRule
+	info         donav1.FlagInfo
 	setsDisabled bool // the file has the key
+}
+
+// RenderFlag returns a flag or segment as a service file has it below its name, in YAML
+// and in JSON. info may be nil. Both results are empty if rule is nil.
+func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON string) {
+	if rule == nil {
+		return "", ""
+	}
+	bind := flagCodec
+	if flagrule.IsSegment(rule) {
+		bind = segmentCodec
+	}
+	c := bind(copyFlag(rule, info))
+	return render(c), encodeJSON(jsonValue(c.write()))
+}
+
+func (f *flag) infoFields() []field {
+	return []field{
+		{"description", text(&f.info.Description, nil), "What it is for. If omitted, it is kept, or deleted with --prune."},
+		{"owner", text(&f.info.Owner, nil), "The responsible team or person. If omitted, it is kept, or deleted with --prune."},
+	}
 }
 
 // checkFlag validates a definition before its name and service are known.
@@ -80,9 +102,9 @@ func conditionsCodec(p **donav1.TargetingRule) codec {
 }
 
 func segmentCodec(f *flag) codec {
-	return object([]field{
-		{"match", rules(&f.Targeting, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
-	}).then(func(v strict.Value) {
+	return object(append(f.infoFields(),
+		field{"match", rules(&f.Targeting, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
+	)).then(func(v strict.Value) {
 		f.Type = donav1.FlagType_FLAG_TYPE_SEGMENT
 		reject(v, checkFlag(&f.FlagRule))
 	})
@@ -152,7 +174,8 @@ func formOf(f *flag) *flagForm {
 
 func flagCodec(target *flag) codec {
 	f := formOf(target)
-	c := object([]field{
+	c := object(append(f.infoFields(), []field{
+		{"server_only", boolean(&f.info.ServerOnly), "Hide the flag from the OFREP tokens of browsers. If omitted, it keeps its state, even with --prune."},
 		{"type", enum(&f.Type, "routing", "bool", "string", "number", "json"), "A routing flag (the default) selects endpoints. The other types return a value."},
 		{"values", named(f.values, maxFlagValues, literalCodec), "Named values. If present, the flag can serve only these."},
 		{"default", optional(&f.fallback, literalCodec).with(notNull), "Value served if nothing matches or the flag is disabled. Default for bool: false."},
@@ -163,7 +186,7 @@ func flagCodec(target *flag) codec {
 		{"variant", text(&f.variant, limits.Name), "Routing flags: the variant for percent."},
 		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: the opposite of default."},
 		{"disabled", boolean(&f.Disabled).then(func(strict.Value) { f.setsDisabled = true }), "Kill switch. If omitted, it keeps its state, even with --prune."},
-	})
+	}...))
 	readKeys := c.read
 	c.read = func(v strict.Value) {
 		valid := v.Valid(readKeys)

@@ -72,17 +72,18 @@ func (s *state) spec() *spec {
 	}
 	for _, rule := range s.flags {
 		if name, ok := strings.CutPrefix(rule.Flag, flagrule.SegmentPrefix); ok {
-			out.segments[name] = copyFlag(rule)
+			out.segments[name] = copyFlag(rule, nil)
 		} else {
-			out.flags[name] = copyFlag(rule)
+			out.flags[name] = copyFlag(rule, nil)
 		}
 	}
 	return out
 }
 
-func copyFlag(rule *donav1.FlagRule) *flag {
+func copyFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) *flag {
 	f := &flag{}
 	proto.Merge(&f.FlagRule, rule)
+	proto.Merge(&f.info, info)
 	return f
 }
 

@@ -29,6 +29,7 @@ type ApplyRequest struct {
 	ExpectedRevisions map[string]string      `protobuf:"bytes,4,rep,name=expected_revisions,json=expectedRevisions,proto3" json:"expected_revisions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by service, from Diff or Export
 	Supersede         bool                   `protobuf:"varint,5,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                                                                                   // replace an active rollout of another variant
 	Retry             bool                   `protobuf:"varint,6,opt,name=retry,proto3" json:"retry,omitempty"`                                                                                                                           // start a variant again after an abort, or after its quarantine was lifted
+	Enable            []string               `protobuf:"bytes,7,rep,name=enable,proto3" json:"enable,omitempty"`                                                                                                                          // "SERVICE/FLAG" of each disabled flag that the files may enable or prune
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -105,10 +106,18 @@ func (x *ApplyRequest) GetRetry() bool {
 	return false
 }
 
+func (x *ApplyRequest) GetEnable() []string {
+	if x != nil {
+		return x.Enable
+	}
+	return nil
+}
+
 type ServiceFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`       // used in problems
-	Content       string                 `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"` // YAML or JSON; one document per service
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                                                                                                  // used in problems
+	Content       string                 `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`                                                                                                            // YAML or JSON; one document per service
+	ResolvedRules map[string]string      `protobuf:"bytes,3,rep,name=resolved_rules,json=resolvedRules,proto3" json:"resolved_rules,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each rule that uses in_file, as written, and the same rule with the values of its files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +164,13 @@ func (x *ServiceFile) GetContent() string {
 		return x.Content
 	}
 	return ""
+}
+
+func (x *ServiceFile) GetResolvedRules() map[string]string {
+	if x != nil {
+		return x.ResolvedRules
+	}
+	return nil
 }
 
 type ApplyReply struct {
@@ -561,20 +577,25 @@ var File_dona_v1_apply_proto protoreflect.FileDescriptor
 
 const file_dona_v1_apply_proto_rawDesc = "" +
 	"\n" +
-	"\x13dona/v1/apply.proto\x12\adona.v1\"\xbf\x02\n" +
+	"\x13dona/v1/apply.proto\x12\adona.v1\"\xd7\x02\n" +
 	"\fApplyRequest\x12*\n" +
 	"\x05files\x18\x01 \x03(\v2\x14.dona.v1.ServiceFileR\x05files\x12\x14\n" +
 	"\x05prune\x18\x02 \x01(\bR\x05prune\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12[\n" +
 	"\x12expected_revisions\x18\x04 \x03(\v2,.dona.v1.ApplyRequest.ExpectedRevisionsEntryR\x11expectedRevisions\x12\x1c\n" +
 	"\tsupersede\x18\x05 \x01(\bR\tsupersede\x12\x14\n" +
-	"\x05retry\x18\x06 \x01(\bR\x05retry\x1aD\n" +
+	"\x05retry\x18\x06 \x01(\bR\x05retry\x12\x16\n" +
+	"\x06enable\x18\a \x03(\tR\x06enable\x1aD\n" +
 	"\x16ExpectedRevisionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\x01\n" +
 	"\vServiceFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\acontent\x18\x02 \x01(\tR\acontent\"s\n" +
+	"\acontent\x18\x02 \x01(\tR\acontent\x12N\n" +
+	"\x0eresolved_rules\x18\x03 \x03(\v2'.dona.v1.ServiceFile.ResolvedRulesEntryR\rresolvedRules\x1a@\n" +
+	"\x12ResolvedRulesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
 	"\n" +
 	"ApplyReply\x123\n" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceChangesR\bservices\x120\n" +
@@ -625,7 +646,7 @@ func file_dona_v1_apply_proto_rawDescGZIP() []byte {
 	return file_dona_v1_apply_proto_rawDescData
 }
 
-var file_dona_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_dona_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_dona_v1_apply_proto_goTypes = []any{
 	(*ApplyRequest)(nil),   // 0: dona.v1.ApplyRequest
 	(*ServiceFile)(nil),    // 1: dona.v1.ServiceFile
@@ -636,24 +657,26 @@ var file_dona_v1_apply_proto_goTypes = []any{
 	(*ExportRequest)(nil),  // 6: dona.v1.ExportRequest
 	(*ExportReply)(nil),    // 7: dona.v1.ExportReply
 	nil,                    // 8: dona.v1.ApplyRequest.ExpectedRevisionsEntry
+	nil,                    // 9: dona.v1.ServiceFile.ResolvedRulesEntry
 }
 var file_dona_v1_apply_proto_depIdxs = []int32{
 	1, // 0: dona.v1.ApplyRequest.files:type_name -> dona.v1.ServiceFile
 	8, // 1: dona.v1.ApplyRequest.expected_revisions:type_name -> dona.v1.ApplyRequest.ExpectedRevisionsEntry
-	4, // 2: dona.v1.ApplyReply.services:type_name -> dona.v1.ServiceChanges
-	3, // 3: dona.v1.ApplyReply.problems:type_name -> dona.v1.FileProblem
-	5, // 4: dona.v1.ServiceChanges.changes:type_name -> dona.v1.SettingChange
-	0, // 5: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
-	0, // 6: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
-	6, // 7: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
-	2, // 8: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
-	2, // 9: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
-	7, // 10: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	9, // 2: dona.v1.ServiceFile.resolved_rules:type_name -> dona.v1.ServiceFile.ResolvedRulesEntry
+	4, // 3: dona.v1.ApplyReply.services:type_name -> dona.v1.ServiceChanges
+	3, // 4: dona.v1.ApplyReply.problems:type_name -> dona.v1.FileProblem
+	5, // 5: dona.v1.ServiceChanges.changes:type_name -> dona.v1.SettingChange
+	0, // 6: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
+	0, // 7: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
+	6, // 8: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
+	2, // 9: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
+	2, // 10: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
+	7, // 11: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
+	9, // [9:12] is the sub-list for method output_type
+	6, // [6:9] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_apply_proto_init() }
@@ -667,7 +690,7 @@ func file_dona_v1_apply_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_apply_proto_rawDesc), len(file_dona_v1_apply_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
