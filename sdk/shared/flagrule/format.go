@@ -46,7 +46,7 @@ func formatTest(c *donav1.Condition) string {
 		text = "flag(" + subject.Flag + ") in"
 	default:
 		name := c.GetAttribute()
-		if text = quote(name, "%"); isKeyword(name) || strings.EqualFold(name, "not") {
+		if text = quote(name, "%!"); isKeyword(name) || strings.EqualFold(name, "not") {
 			text = strconv.Quote(name)
 		}
 		operator := cmp.Or(c.GetOperator(), donav1.Condition_OPERATOR_IN)
@@ -56,9 +56,19 @@ func formatTest(c *donav1.Condition) string {
 	}
 	values := make([]string, len(c.GetValues()))
 	for i, v := range c.GetValues() {
-		values[i] = quote(v, "")
+		values[i] = formatValue(v, c.GetOperator())
 	}
 	return strings.TrimSpace(text + " " + strings.Join(values, ","))
+}
+
+func formatValue(value string, operator donav1.Condition_Operator) string {
+	if summary, ok := strings.CutPrefix(value, summaryMark); ok {
+		return summary
+	}
+	if text := quote(value, ""); text != value || checkUnquoted(value, "", operator) == nil {
+		return text
+	}
+	return strconv.Quote(value)
 }
 
 func formatBucketing(b *donav1.Bucketing) (text string) {

@@ -49,7 +49,7 @@ func Parse(text string) (*donav1.TargetingRule, error) {
 
 func isBasic(c *donav1.Condition) bool {
 	name := c.GetAttribute()
-	return name != "" && name != Unit && name != Now && !c.Negate && !c.IgnoreCase && c.Operator <= donav1.Condition_OPERATOR_MATCHES
+	return name != "" && name != Unit && name != Now && !c.Negate && !c.IgnoreCase && c.Operator <= donav1.Condition_OPERATOR_MATCHES && !IsLong(c)
 }
 
 // ParseConditions reads conditions joined by "and": a prerequisite or a segment's rule.
@@ -68,7 +68,7 @@ func (s *scanner) conditions() []*donav1.Condition {
 		all = append(all, s.condition(`expected a condition after "and"; put a value that contains "and" in double quotes`))
 	}
 	if !s.atResult() {
-		s.fail(`a comma, "and" or "->" is missing before %.40q`, s.rest)
+		s.fail(`a comma (as in a,b), "and" or "->" is missing before %.40q`, s.rest)
 	}
 	return all
 }
@@ -112,8 +112,12 @@ func (s *scanner) comparison(c *donav1.Condition, attribute, hint string) {
 	switch {
 	case word == "":
 		s.fail("%s", hint)
+	case strings.EqualFold(word, "not"):
+		s.fail(`unknown operator "not": write not_in for "not in", or put "not" before the attribute`)
 	case c.Operator == 0:
 		s.fail("unknown operator %.40q: %s", word, hint)
+	case strings.HasSuffix(operatorName(word), "_FILE"):
+		c.Values = s.fileValues()
 	case c.Operator != donav1.Condition_OPERATOR_EXISTS:
 		c.Values = s.values(c.Operator)
 	}

@@ -1,20 +1,18 @@
 package flagrule
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const (
-	arrow       = "->"
-	ignoreCase  = "/i"
-	otherQuotes = "'‘“„"
+	arrow      = "->"
+	ignoreCase = "/i"
 )
 
 // scanner holds the unread part of a rule, without leading space. After the first error
@@ -22,6 +20,7 @@ const (
 type scanner struct {
 	rest string
 	err  error
+	read func(path string) ([]string, error) // for in_file; nil except in ResolveFiles
 }
 
 func (s *scanner) fail(format string, args ...any) {
@@ -70,6 +69,9 @@ func (s *scanner) word(stop string) string {
 		s.fail(`unterminated quote or invalid escape; write a backslash as \\`)
 	}
 	text, _ := strconv.Unquote(s.take(len(quoted)))
+	if !utf8.ValidString(text) {
+		s.fail("%.40q is not valid UTF-8", text)
+	}
 	return text
 }
 
@@ -85,7 +87,7 @@ func (s *scanner) values(operator donav1.Condition_Operator) (values []string) {
 			break
 		}
 		if s.atResult() {
-			s.fail("a value is missing after the comma")
+			s.fail("a value is missing after the comma; write a,b without a comma at the end")
 		}
 	}
 	return values
@@ -103,33 +105,10 @@ func (s *scanner) value(operator donav1.Condition_Operator) string {
 	value := strings.TrimSpace(start[:len(start)-len(s.rest)])
 	if value == "" {
 		s.fail(`empty value; use "" for an empty string`)
-	} else if err := checkUnquoted(value, operator); err != nil {
-		s.fail("value %.60q %v; if that is intended, put the whole value in double quotes", value, err)
+	} else if err := checkUnquoted(value, s.rest, operator); err != nil {
+		s.fail("value %.60q %v; if it is one value, put it in double quotes", value, err)
 	}
 	return value
-}
-
-// checkUnquoted rejects a value that is more likely a mistake in the syntax around it.
-func checkUnquoted(value string, operator donav1.Condition_Operator) error {
-	words := strings.Fields(value)
-	for _, word := range words[1:] {
-		if isKeyword(word) || strings.HasSuffix(word, "%") || strings.HasPrefix(word, "segment(") || strings.HasPrefix(word, "flag(") {
-			return fmt.Errorf(`contains %.20q: join conditions with "and", and write alternatives as separate rules`, word)
-		}
-	}
-	pairs := []string{"{}", "[]", "()"}
-	if operator == donav1.Condition_OPERATOR_MATCHES { // RE2 rejects the others itself
-		pairs = pairs[:1]
-	} else if operator > donav1.Condition_OPERATOR_NOT_IN { // a fragment of a string
-		pairs = nil
-	}
-	if slices.ContainsFunc(pairs, func(p string) bool { return strings.Count(value, p[:1]) > strings.Count(value, p[1:]) }) {
-		return errors.New("has an unclosed bracket, since a comma ends a value")
-	}
-	if strings.IndexAny(value, otherQuotes) == 0 {
-		return errors.New(`starts with a quotation mark other than "`)
-	}
-	return nil
 }
 
 func isAnd(word string) bool { return strings.EqualFold(word, "and") || word == "&&" }
@@ -138,11 +117,18 @@ func isKeyword(word string) bool {
 	return operatorOf(word) != 0 || isAnd(word) || strings.EqualFold(word, "or") || word == "||"
 }
 
-var operatorSymbols = map[string]string{"=": "IN", "==": "IN", "!=": "NOT_IN", "<": "NUM_LT", "<=": "NUM_LE", ">": "NUM_GT", ">=": "NUM_GE"}
+var operatorSymbols = map[string]string{
+	"=": "IN", "==": "IN", "!=": "NOT_IN", "<": "NUM_LT", "<=": "NUM_LE", ">": "NUM_GT", ">=": "NUM_GE",
+	"IN_FILE": "IN", "NOT_IN_FILE": "NOT_IN",
+}
+
+func operatorName(word string) string {
+	return strings.ToUpper(strings.ReplaceAll(strings.TrimSuffix(word, ignoreCase), "-", "_"))
+}
 
 // operatorOf returns 0 if word is not an operator.
 func operatorOf(word string) donav1.Condition_Operator {
-	name := strings.ToUpper(strings.ReplaceAll(strings.TrimSuffix(word, ignoreCase), "-", "_"))
+	name := operatorName(word)
 	if spelled, ok := operatorSymbols[name]; ok {
 		name = spelled
 	}

@@ -77,7 +77,7 @@ func namesInRules(flags []*donav1.FlagRule) map[string]bool {
 
 func flagRules(f *donav1.FlagRule) string {
 	var rules []string
-	if len(f.GetPrerequisites()) > 0 {
+	if f = flagrule.Abridge(f); len(f.GetPrerequisites()) > 0 {
 		rules = append(rules, "requires "+flagrule.FormatConditions(f.Prerequisites...))
 	}
 	for _, r := range f.GetTargeting() {

@@ -27,7 +27,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/console"
 )
 
-const maxRequestBytes = 1 << 20
+const maxRequestBytes = 4 << 20
 
 // Handler serves the console and only the RPCs that it uses. Every call must carry key
 // as a bearer token, which keeps out other local users and other web pages.

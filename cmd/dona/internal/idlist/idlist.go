@@ -1,0 +1,89 @@
+// Package idlist reads the files that rules name with in_file, so that the host receives
+// values and never a path. The flag, segment, apply and diff commands call it.
+package idlist
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+	"github.com/dodona-project/dodona/sdk/shared/textfile"
+)
+
+const (
+	maxFileBytes = 32 << 20
+	maxListBytes = 3_700_000 // of the IDs together, so that the list fits in a request and a snapshot
+)
+
+var (
+	columnName = regexp.MustCompile(`^((?i:([a-z]+[ _-]|user)?(id|uuid|e-?mail)s?)|[A-Za-z]*[a-z]I[Dd]s?)$`)
+	quotedCell = regexp.MustCompile(`^"((?:[^"]|"")*)"$`)
+	rounded    = regexp.MustCompile(`^\d[.,]\d+[Ee]\+\d+$`)
+)
+
+// Resolve replaces in_file in a rule from the command line. The path - is standard input.
+func Resolve(a *cliapp.App, rule string) (string, error) {
+	return flagrule.ResolveFiles(rule, func(path string) ([]string, error) { return read(a, path) })
+}
+
+// read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.
+func read(a *cliapp.App, path string) (ids []string, err error) {
+	text, err := a.ReadInputUpTo(path, maxFileBytes)
+	if err != nil {
+		return nil, err
+	}
+	for i, line := range strings.Split(string(text), "\n") {
+		// A spreadsheet writes separators for its empty columns.
+		line = strings.TrimRightFunc(textfile.Trim(line), func(r rune) bool { return r == ',' || r == ';' || textfile.IsSpace(r) })
+		if len(ids) == 0 && columnName.MatchString(strings.Trim(line, `"`)) {
+			a.Warnf("%s:%d: skipped the column name %s", path, i+1, line)
+		} else if id, err := parseLine(line); err != nil {
+			return nil, fmt.Errorf("%s:%d: %s %w", path, i+1, limits.Quote(line), err)
+		} else if id != "" {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	switch size := len(strings.Join(ids, "")); {
+	case len(ids) == 0:
+		return nil, fmt.Errorf("%s has no IDs; to match nothing, remove the rule", path)
+	case len(ids) > flagrule.MaxListValues:
+		return nil, fmt.Errorf("%s has %d distinct IDs; the limit is %d", path, len(ids), flagrule.MaxListValues)
+	case size > maxListBytes:
+		return nil, fmt.Errorf("the IDs in %s have %d bytes; the limit is %d", path, size, maxListBytes)
+	}
+	return ids, nil
+}
+
+// parseLine returns the ID on a trimmed line, or "" for a blank line or a comment.
+func parseLine(line string) (string, error) {
+	first, _ := utf8.DecodeRuneInString(line)
+	id := line
+	switch {
+	case line == "#" || strings.HasPrefix(line, "# "):
+		return "", nil
+	case first == '"' && quotedCell.MatchString(line):
+		id = textfile.Trim(strings.ReplaceAll(line[1:len(line)-1], `""`, `"`))
+	case strings.ContainsAny(line, ",;") || strings.ContainsFunc(line, unicode.IsSpace):
+		return "", errors.New("has several columns; write one ID per line, in double quotes if it contains a comma, a semicolon or a space")
+	case strings.Contains(line, `"`) || first == '[' || unicode.Is(unicode.Quotation_Mark, first):
+		return "", errors.New("has brackets or quotation marks; write one ID per line, bare or in double quotes")
+	}
+	switch {
+	case !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl):
+		return "", errors.New("is not text; save the file as UTF-8 text or CSV")
+	case len(id) > limits.ValueLen:
+		return "", fmt.Errorf("has %d bytes; the limit is %d", len(id), limits.ValueLen)
+	case rounded.MatchString(id):
+		return "", errors.New("is a number that a spreadsheet has rounded; export the column as text")
+	}
+	return id, nil
+}
