@@ -117,6 +117,13 @@ func serviceFiles(also ...Role) Rule {
 	return r
 }
 
+// flagDefinition is for a request that carries a flag, whose ID lists can fill a snapshot.
+func flagDefinition() Rule {
+	r := admin(Deployer)
+	r.MaxBytes = admission.LargestMessage
+	return r
+}
+
 // workerSession is for a call that a worker needs to stay in service.
 func workerSession(rate float64, burst int) Rule {
 	return Rule{Roles: workers, Object: "worker_id", MaxBytes: smallMessage, Rate: rate, Burst: burst, Class: Vital}
@@ -165,7 +172,7 @@ var Policy = map[string]Rule{
 	admission.ADSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 	admission.LRSMethod: {Roles: workloads, Object: "node.cluster", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 
-	donav1.ControlPlane_SetFlag_FullMethodName:          admin(Deployer),
+	donav1.ControlPlane_SetFlag_FullMethodName:          flagDefinition(),
 	donav1.ControlPlane_StartRollout_FullMethodName:     admin(Deployer),
 	donav1.ControlPlane_ControlRollout_FullMethodName:   admin(Deployer),
 	donav1.ControlPlane_SetWeights_FullMethodName:       admin(Deployer),

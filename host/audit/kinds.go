@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256"
+	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256 server_only"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256 key_id"
@@ -22,9 +22,10 @@ var (
 var kinds = func() map[string][]string {
 	m := map[string][]string{}
 	for kind, keys := range map[string]string{
-		"flag.set":      flagKeys,
-		"flag.delete":   flagKeys,
-		"flag.exposure": "flag variant reason config_version count others others_count from_ms to_ms",
+		"flag.set":            flagKeys,
+		"flag.delete":         flagKeys,
+		"flag.exposure":       "flag variant reason config_version count others others_count from_ms to_ms",
+		"flag.history.delete": "flag reason",
 		"rollout.start": "id canary stable steps step_seconds max_error_percent min_requests queries supersede retry max_latency_ms max_latency_ratio compare_stable failure_statuses success_statuses " +
 			"latency_percentile max_crashes hang_seconds progress_deadline_seconds abort_on_deadline reshuffle warmup_seconds routes no_traffic min_capacity_percent auto standby_seconds",
 		"weights.set":        "weights reason",

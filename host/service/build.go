@@ -136,11 +136,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 
 func (s *Snapshot) readFlags(tx store.ReadTx, service string, previous *Snapshot) (err error) {
 	key := func(flag string) string { return flagKey(service, flag) }
-	decode := func(key string, rec store.Record, into *item[*donav1.FlagRule]) (keep bool, err error) {
-		into.message, keep, err = decodeFlag(key, rec)
-		return keep, err
-	}
-	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decode, hash: digest.FlagItem}
+	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decodeFlag, hash: digest.FlagItem}
 	s.flags, err = r.read(tx, previous.flags, changeSet{})
 	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {

@@ -43,6 +43,10 @@ func whole(m proto.Message) error {
 		if s.Rule.GetFlag() == "" {
 			return errLacking
 		}
+	case *statev1.FlagChangeRecord:
+		if s.Action == "" {
+			return errLacking
+		}
 	case *statev1.ServiceHead: // it would be taken for a service that is long gone
 		if s.Service == "" {
 			return errLacking

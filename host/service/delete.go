@@ -6,6 +6,7 @@ import (
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/flaghistory"
 	"github.com/dodona-project/dodona/host/internal/purge"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -56,6 +57,7 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 func (p *Plane) Delete(tx store.Tx, service string) error {
 	for index, prefix := range map[string]string{
 		flagIndex(service): flagKey(service, ""), exposureIndex(service): exposureKey(service, ""), ingressIndex(service): IngressPrefix,
+		flaghistory.Index(service): flaghistory.Key(service, ""),
 	} {
 		if _, err := purge.Index(tx, index, prefix, 0); err != nil {
 			return err

@@ -20,6 +20,9 @@ const (
 	maxTallies      = 64   // of one flag, those of the newest versions
 	maxShown        = 1000 // rows of one status, the largest
 	maxChained      = 100  // of one entry, the largest
+
+	lastUsePrecision = time.Minute    // saves a write per flag and report
+	typeErrorMemory  = 24 * time.Hour // the count restarts after this long without one
 )
 
 func exposureIndex(service string) string     { return "exp/" + service }
@@ -81,9 +84,9 @@ func largest[K comparable](counts map[K]uint64, n int, compare func(a, b K) int)
 	return keys, others
 }
 
-// addExposures adds the exposures of the last minute to the records of their flags.
-// A flag that is not there has none, so there are no more records than flags.
-func addExposures(tx store.Tx, service string, counts map[sighting]uint64, wall time.Time) error {
+// addExposures adds the exposures of the last minute, the time of use and type errors to the
+// records of the flags in uses. Unknown flags are skipped, so there are no more records than flags.
+func addExposures(tx store.Tx, service string, counts map[sighting]uint64, uses map[string]uint64, wall time.Time) error {
 	oldest := wall.Unix() - exposureSeconds
 	byFlag := map[string][]sighting{}
 	for s := range counts {
@@ -91,7 +94,7 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, wall 
 			byFlag[s.flag] = append(byFlag[s.flag], s)
 		}
 	}
-	for _, flag := range slices.Sorted(maps.Keys(byFlag)) {
+	for _, flag := range slices.Sorted(maps.Keys(uses)) {
 		rec, err := tx.Get(flagKey(service, flag))
 		if err != nil {
 			return err
@@ -103,6 +106,13 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, wall 
 		var w statev1.ExposureWindow
 		if _, err := loadDerived(tx, key, &w); err != nil {
 			return err
+		}
+		if len(byFlag[flag]) == 0 && uses[flag] == 0 && wall.Sub(time.UnixMilli(w.UsedMs)) < lastUsePrecision {
+			continue
+		}
+		w.UsedMs = max(w.UsedMs, wall.UnixMilli())
+		if n := uses[flag]; n > 0 {
+			w.TypeErrors, w.TypeErrorMs = recentTypeErrors(&w, wall)+n, wall.UnixMilli()
 		}
 		newest := wall.Unix()
 		for _, s := range byFlag[flag] {
@@ -118,6 +128,40 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, wall 
 		}
 	}
 	return nil
+}
+
+func recentTypeErrors(w *statev1.ExposureWindow, wall time.Time) uint64 {
+	if wall.Sub(time.UnixMilli(w.TypeErrorMs)) > typeErrorMemory {
+		return 0
+	}
+	return w.TypeErrors
+}
+
+// FlagDetails describes flags, without their definitions. wall is the host's wall clock.
+func (p *Plane) FlagDetails(tx store.ReadTx, flags []*statev1.FlagState, wall time.Time) ([]*donav1.FlagDetail, error) {
+	keys, details := make([]string, len(flags)), make([]*donav1.FlagDetail, len(flags))
+	for i, f := range flags {
+		keys[i] = exposureKey(f.Rule.Service, f.Rule.Flag)
+	}
+	if _, err := tx.GetMany(keys...); err != nil {
+		return nil, err
+	}
+	for i, f := range flags {
+		var w statev1.ExposureWindow
+		if _, err := loadDerived(tx, keys[i], &w); err != nil {
+			return nil, err
+		}
+		for _, t := range w.Tallies { // an earlier release writes only these
+			for _, second := range t.Seconds {
+				w.UsedMs = max(w.UsedMs, 1000*second)
+			}
+		}
+		details[i] = &donav1.FlagDetail{
+			Flag: f.Rule.Flag, Version: f.Rule.Version, Info: f.Info, ChangedUnixMs: f.ChangedMs,
+			LastUsedUnixMs: w.UsedMs, TypeErrors: recentTypeErrors(&w, wall), LastTypeErrorUnixMs: w.TypeErrorMs,
+		}
+	}
+	return details, nil
 }
 
 // tally returns the row of what was seen, making it when needed.

@@ -1,9 +1,11 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,13 +14,20 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/flaghistory"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
-// CheckFlag says what is wrong with a SetFlag request by itself.
+// Limits of a FlagInfo, in bytes.
+const (
+	maxDescriptionLen = 1024
+	maxOwnerLen       = 256
+)
+
+// CheckFlag validates a SetFlag request without reading the store.
 func CheckFlag(req *donav1.SetFlagRequest) error {
 	rule := req.GetRule()
 	if rule == nil {
@@ -30,8 +39,14 @@ func CheckFlag(req *donav1.SetFlagRequest) error {
 	if err := refusal.Check("rule.flag", limits.Name(strings.TrimPrefix(rule.Flag, flagrule.SegmentPrefix))); err != nil {
 		return err
 	}
-	if req.Delete {
-		return nil
+	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil || req.Delete {
+		return err
+	}
+	if err := checkFlagInfo(req.Info); err != nil {
+		return err
+	}
+	if flagrule.IsSegment(rule) && req.Info.GetServerOnly() {
+		return refusal.Field("info.server_only", "applies only to flags; browsers never receive segments")
 	}
 	if !flagrule.IsSegment(rule) && strings.HasPrefix(rule.Flag, flagrule.SegmentPrefix) {
 		return refusal.Field("rule.type", "must be SEGMENT if the key starts with %q", flagrule.SegmentPrefix)
@@ -53,6 +68,12 @@ func CheckFlag(req *donav1.SetFlagRequest) error {
 	return checkRules(rule)
 }
 
+func checkFlagInfo(info *donav1.FlagInfo) error {
+	description := strings.ReplaceAll(info.GetDescription(), "\n", " ")
+	return cmp.Or(refusal.Check("info.description", limits.Text(description, maxDescriptionLen)),
+		refusal.Check("info.owner", limits.Text(info.GetOwner(), maxOwnerLen)))
+}
+
 // SetFlag sets or deletes a flag. The same rule again changes nothing and
 // writes no entry. Refusals: Invalid, NotFound (delete), Precondition
 // (expected_version is not current, another type, invalid references), Exhausted (limits).
@@ -60,47 +81,121 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 	if err := CheckFlag(req); err != nil {
 		return err
 	}
-	rule := proto.Clone(req.Rule).(*donav1.FlagRule)
+	req = proto.CloneOf(req)
+	rule := req.Rule
 	flagrule.Mark(rule)
-	rule.Version = 0                 // the host's to say
+	rule.Version = 0                 // set when the flag is read
 	if req.Delete || rule.Disabled { // a kill switch
 		ctx = store.WithPriority(ctx, store.Critical)
 	}
-	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		key := flagKey(rule.Service, rule.Flag)
+	return p.Transact(ctx, store.Hard, func(tx store.Tx, p *Plane) error {
 		var old statev1.FlagState
-		version, damaged, err := loadOld(tx, key, &old)
+		version, _, err := loadOld(tx, flagKey(rule.Service, rule.Flag), &old)
 		if err != nil {
 			return err
 		}
-		if name, segment := strings.CutPrefix(rule.Flag, flagrule.SegmentPrefix); segment && req.Delete && version == 0 {
-			return refusal.New(refusal.NotFound, "service %s has no segment %s", rule.Service, limits.Quote(name))
-		}
 		if req.Delete && version == 0 {
-			return refusal.New(refusal.NotFound, "service %s has no flag %s", rule.Service, limits.Quote(rule.Flag))
+			return errNoFlag(rule.Service, rule.Flag)
 		}
-		if req.ExpectedVersion != 0 && req.ExpectedVersion != version {
-			return &refusal.Error{Kind: refusal.Precondition, Field: "expected_version", Text: fmt.Sprintf(
-				"is %d: flag %s is at version %d now; read it again", req.ExpectedVersion, limits.Quote(rule.Flag), version)}
-		}
-		if req.Delete {
-			if err := checkUnreferenced(tx, rule.Service, rule.Flag); err != nil {
-				return err
-			}
-			return p.deleteFlag(tx, actor, rule, &old, damaged)
-		}
-		if version != 0 && !damaged && proto.Equal(old.Rule, rule) {
-			return nil
-		}
-		if err := checkUpdate(tx, old.Rule, rule); err != nil {
+		if err := checkFlagVersion(rule.Flag, req.ExpectedVersion, version); err != nil {
 			return err
 		}
-		return p.putFlag(tx, actor, rule, &old, damaged)
+		switch {
+		case req.Delete:
+			err = checkUnreferenced(tx, rule.Service, rule.Flag)
+		case proto.Equal(old.Rule, rule) && sameInfo(old.Info, cmp.Or(req.Info, old.Info)):
+			return nil
+		default:
+			err = checkUpdate(tx, old.Rule, rule)
+		}
+		if err != nil {
+			return err
+		}
+		return p.writeFlags(tx, actor, "", req)
 	})
 }
 
-func (p *Plane) putFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
-	if err := store.Save(tx, flagKey(rule.Service, rule.Flag), &statev1.FlagState{Rule: rule}); err != nil {
+func sameInfo(a, b *donav1.FlagInfo) bool {
+	return proto.Size(a)+proto.Size(b) == 0 || proto.Equal(a, b)
+}
+
+func errNoFlag(service, key string) error {
+	if name, segment := strings.CutPrefix(key, flagrule.SegmentPrefix); segment {
+		return refusal.New(refusal.NotFound, "service %s has no segment %s", service, limits.Quote(name))
+	}
+	return refusal.New(refusal.NotFound, "service %s has no flag %s", service, limits.Quote(key))
+}
+
+func checkFlagVersion(key string, expected, version uint64) error {
+	if expected == 0 || expected == version {
+		return nil
+	}
+	return &refusal.Error{Kind: refusal.Precondition, Field: "expected_version", Text: fmt.Sprintf(
+		"is %d: flag %s is at version %d now; read it again", expected, limits.Quote(key), version)}
+}
+
+// A FlagEdit describes one change of a flag or segment.
+type FlagEdit struct {
+	Action        string // create, update, delete or revert
+	Reason        string
+	Before, After *donav1.FlagRule // read-only; nil if the flag does not exist. Before has only the names if it was corrupt.
+}
+
+// writeFlags is the only writer of flags. The requests are for one service. If action
+// is empty, it is derived from each change.
+func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav1.SetFlagRequest) error {
+	service := requests[0].Rule.Service
+	keys := make([]string, len(requests))
+	for i, req := range requests {
+		keys[i] = flagKey(service, req.Rule.Flag)
+	}
+	_, fetchErr := tx.GetMany(keys...)
+	history, err := flaghistory.Open(tx, service)
+	if err := cmp.Or(fetchErr, err); err != nil {
+		return err
+	}
+	var edits []FlagEdit
+	for i, req := range requests {
+		old, key := new(statev1.FlagState), req.Rule.Flag
+		version, corrupt, err := loadOld(tx, keys[i], old)
+		if err == nil && corrupt { // repairing a flag must not show it to browsers
+			old.Info, err = history.LatestInfo(tx, key)
+		}
+		if err != nil {
+			return err
+		}
+		next := &statev1.FlagState{
+			Rule: req.Rule, Info: cmp.Or(req.Info, old.Info), ChangedMs: tx.Now().UnixMilli(), LastChange: max(old.LastChange, history.Latest(key)) + 1,
+		}
+		edit, write := FlagEdit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}, p.putFlag
+		if corrupt {
+			edit.Before = &donav1.FlagRule{Service: service, Flag: key}
+		}
+		if req.Delete {
+			edit.Action, edit.After, write = "delete", nil, p.deleteFlag
+		} else if version == 0 {
+			edit.Action = cmp.Or(action, "create")
+		}
+		if err := write(tx, actor, old, next, corrupt); err != nil {
+			return err
+		}
+		if err := history.Add(tx, key, !p.briefHistory, &statev1.FlagChangeRecord{
+			Number: next.LastChange, UnixMs: next.ChangedMs, Actor: actor, Reason: req.Reason, Action: edit.Action,
+			Before: flaghistory.Split(old.Rule, old.Info), After: flaghistory.Split(edit.After, next.Info),
+		}); err != nil {
+			return err
+		}
+		edits = append(edits, edit)
+	}
+	if err := history.Trim(tx); err != nil || p.FlagsChanged == nil {
+		return err
+	}
+	return p.FlagsChanged(tx, service, actor, edits)
+}
+
+func (p *Plane) putFlag(tx store.Tx, actor string, old, next *statev1.FlagState, damaged bool) error {
+	rule := next.Rule
+	if err := store.Save(tx, flagKey(rule.Service, rule.Flag), next); err != nil {
 		return err
 	}
 	if err := tx.IndexPut(flagIndex(rule.Service), rule.Flag, 0); err != nil {
@@ -116,7 +211,11 @@ func (p *Plane) putFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *s
 	if err := p.touch(tx, rule.Service, c); err != nil {
 		return err
 	}
-	return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: flagDetail(rule)})
+	detail := flagDetail(rule)
+	if next.Info.GetServerOnly() {
+		detail["server_only"] = "true"
+	}
+	return p.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: detail})
 }
 
 // switchesOff reports whether an update is a kill switch: it disables the flag, or
@@ -128,7 +227,8 @@ func switchesOff(old, next *donav1.FlagRule) bool {
 		len(old.GetTargeting()) > 0 && len(next.Targeting) == 0
 }
 
-func (p *Plane) deleteFlag(tx store.Tx, actor string, rule *donav1.FlagRule, old *statev1.FlagState, damaged bool) error {
+func (p *Plane) deleteFlag(tx store.Tx, actor string, old, next *statev1.FlagState, damaged bool) error {
+	rule := next.Rule
 	if err := tx.Delete(flagKey(rule.Service, rule.Flag)); err != nil {
 		return err
 	}
@@ -176,12 +276,19 @@ func flagDetail(rule *donav1.FlagRule) map[string]string {
 	return d
 }
 
-// decodeFlag reads a rule and says of which version it is.
-func decodeFlag(key string, rec store.Record) (rule *donav1.FlagRule, shown bool, err error) {
-	var f statev1.FlagState
-	if err := parse(key, rec.Value, &f); err != nil {
-		return nil, false, err
+// decodeFlag reads a flag's record and sets the rule's version.
+func decodeFlag(key string, rec store.Record, into *item[*donav1.FlagRule]) (keep bool, err error) {
+	into.state = new(statev1.FlagState)
+	if err := parse(key, rec.Value, into.state); err != nil {
+		return false, err
 	}
-	f.Rule.Version = rec.Version
-	return f.Rule, true, nil
+	into.message = into.state.Rule
+	into.message.Version = rec.Version
+	return true, nil
+}
+
+// ServerOnly reports whether a flag is hidden from the tokens that browsers use.
+func (s *Snapshot) ServerOnly(flag string) bool {
+	at, found := slices.BinarySearchFunc(s.flags, flag, func(f *item[*donav1.FlagRule], flag string) int { return strings.Compare(f.id, flag) })
+	return found && s.flags[at].state.Info.GetServerOnly()
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 
@@ -14,6 +15,8 @@ type item[M proto.Message] struct {
 	version uint64 // of its record
 	message M
 	hash    [digest.Size]byte
+
+	state *statev1.FlagState // flags only; its Rule is message
 
 	// Endpoints only.
 	ejected bool                            // by a probe, so it is not listed

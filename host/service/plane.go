@@ -33,11 +33,16 @@ import (
 // Plane reads and writes the service plane's records. It is safe
 // for concurrent use.
 type Plane struct {
+	// FlagsChanged, if set before first use, is called once by each transaction that
+	// changes a service's flags or segments, after the writes.
+	FlagsChanged func(tx store.Tx, service, actor string, edits []FlagEdit) error
+
 	store store.Store
 	audit *audit.Log
 	host  string // actor of what the host does by itself
 
-	endpoints *cache[endpointList]
+	endpoints    *cache[endpointList]
+	briefHistory bool // see Transact
 }
 
 // New returns the plane over a store. hostID names this host in audit entries.

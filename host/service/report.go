@@ -25,11 +25,12 @@ type CallCounter interface {
 // Reports takes what clients report: each batch once, each item checked on its
 // own, audits durable before the answer. Safe for concurrent use.
 type Reports struct {
-	plane    *Plane
-	counter  CallCounter
-	rollouts rolloutCounter   // counter, if it is one
-	wall     func() time.Time // judges the items' times
-	dropped  *prometheus.CounterVec
+	plane      *Plane
+	counter    CallCounter
+	rollouts   rolloutCounter   // counter, if it is one
+	wall       func() time.Time // judges the items' times
+	dropped    *prometheus.CounterVec
+	typeErrors *prometheus.CounterVec
 	*reportQueue
 }
 
@@ -48,11 +49,15 @@ func NewReports(plane *Plane, counter CallCounter, wall func() time.Time, reg pr
 	for _, reason := range []string{dropTime, dropOther} {
 		dropped.WithLabelValues(reason)
 	}
+	typeErrors := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "dona_flag_type_errors_total",
+		Help: "Reported flag evaluations with an attribute that a rule could not use. dona flag list shows the flags.",
+	}, []string{"service"})
 	if reg != nil {
-		reg.MustRegister(dropped)
+		reg.MustRegister(dropped, typeErrors)
 	}
 	rollouts, _ := counter.(rolloutCounter)
-	return &Reports{plane: plane, counter: counter, rollouts: rollouts, wall: wall, dropped: dropped, reportQueue: newReportQueue()}
+	return &Reports{plane: plane, counter: counter, rollouts: rollouts, wall: wall, dropped: dropped, typeErrors: typeErrors, reportQueue: newReportQueue()}
 }
 
 // Reporter is who sends reports.
@@ -78,6 +83,9 @@ func (r Reporter) owns(service string) bool { return r.Service == "" || r.Servic
 func CheckBatch(b *donav1.StatsBatch) error {
 	if n := len(b.Calls) + len(b.Exposures) + len(b.Audits) + len(b.Applied) + len(b.Abandoned) + len(b.Open); n > limits.StatsItems {
 		return refusal.Field("calls", "and the other lists have %d items: the limit is %d per batch", n, limits.StatsItems)
+	}
+	if n := len(b.FlagUses); n > limits.StatsItems {
+		return refusal.Field("flag_uses", "has %d items: the limit is %d per batch", n, limits.StatsItems)
 	}
 	if err := refusal.Check("caller_zone", limits.OptionalName(b.CallerZone)); err != nil {
 		return err
@@ -206,6 +214,9 @@ func (r *Reports) commit(ctx context.Context, group []*report, grouped bool) {
 	if err == nil {
 		for name, s := range t.services {
 			r.bufferStats(name, s.stats)
+			if s.typeErrors > 0 {
+				r.typeErrors.WithLabelValues(name).Add(float64(s.typeErrors))
+			}
 		}
 	}
 	for _, one := range group {

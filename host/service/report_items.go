@@ -89,6 +89,11 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 			s.exposures = appendItem(s.exposures, b.Exposures, i)
 		}
 	}
+	for _, u := range b.FlagUses {
+		if accept(u.GetService(), latest, limits.Name(u.GetFlag()) == nil, false) {
+			s.uses = append(s.uses, u)
+		}
+	}
 	for i, e := range b.Audits {
 		if accept(e.GetService(), e.GetUnixMs(), validDecision(e), true) {
 			s.decisions = appendItem(s.decisions, b.Audits, i)

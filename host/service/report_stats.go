@@ -37,20 +37,24 @@ type rolloutCounter interface {
 type stats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        []*donav1.Exposure
+	uses             []*donav1.FlagUse
 	zone             string // the caller's
 }
 
-func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) }
+func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) + len(s.uses) }
 
 // mergedStats are the stats of several reports.
 type mergedStats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        map[sighting]uint64
+	uses             map[string]uint64 // the type errors of each evaluated flag, including those in exposures
 	zones            zoneCalls
 	due              time.Time // when they must leave the buffer; zero for the next flush
 }
 
-func (m *mergedStats) size() int { return len(m.calls) + len(m.abandoned) + len(m.exposures) }
+func (m *mergedStats) size() int {
+	return len(m.calls) + len(m.abandoned) + len(m.exposures) + len(m.uses)
+}
 
 func (m *mergedStats) add(parts []stats) {
 	for _, s := range parts {
@@ -58,6 +62,10 @@ func (m *mergedStats) add(parts []stats) {
 		m.zones.add(s.zone, s.calls)
 		for _, e := range s.exposures {
 			increment(&m.exposures, sighting{seenIn(e), e.UnixMs / 1000}, uint64(max(e.Count, 1)))
+			increment(&m.uses, e.Flag, 0)
+		}
+		for _, u := range s.uses {
+			increment(&m.uses, u.Flag, uint64(u.TypeErrors))
 		}
 		if len(s.abandoned) > 0 || slices.ContainsFunc(s.calls, func(c *donav1.CallOutcome) bool { return !c.Success }) {
 			m.due = time.Time{}
@@ -74,7 +82,7 @@ func (r *Reports) measured(service string) bool {
 
 // statsKeys lists the records that writeStats reads.
 func (r *Reports) statsKeys(service string, s *mergedStats) (keys []string) {
-	endpoints, variants, flags := map[string]bool{"": true}, map[string]bool{}, map[string]bool{}
+	endpoints, variants := map[string]bool{"": true}, map[string]bool{}
 	for _, c := range s.calls {
 		variants[c.Variant] = true
 		if !endpoints[c.EndpointId] {
@@ -82,11 +90,8 @@ func (r *Reports) statsKeys(service string, s *mergedStats) (keys []string) {
 			keys = append(keys, endpointKey(service, c.EndpointId), callsKey(service, c.EndpointId))
 		}
 	}
-	for e := range s.exposures {
-		if !flags[e.flag] {
-			flags[e.flag] = true
-			keys = append(keys, flagKey(service, e.flag), exposureKey(service, e.flag))
-		}
+	for flag := range s.uses {
+		keys = append(keys, flagKey(service, flag), exposureKey(service, flag))
 	}
 	if len(s.zones) > 0 {
 		keys = append(keys, zonesKey(service))
@@ -135,7 +140,7 @@ func (r *Reports) writeFetchedStats(tx store.Tx, service string, s *mergedStats)
 	if err := s.zones.write(tx, service); err != nil {
 		return 0, err
 	}
-	return dropped, addExposures(tx, service, s.exposures, wall)
+	return dropped, addExposures(tx, service, s.exposures, s.uses, wall)
 }
 
 func (r *Reports) writeCalls(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {

@@ -33,6 +33,8 @@ type reportedService struct {
 	pending  *audit.Pending        // nil if the chain is corrupt
 	perBatch bool
 	stats    []stats // not written yet
+
+	typeErrors uint64
 }
 
 func (t *reportTx) run(group []*report) error {
@@ -159,9 +161,12 @@ func ignoreDamage(err error) error {
 }
 
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
-	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures, zone: items.zone}
+	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures, uses: items.uses, zone: items.zone}
 	r.result.dropped += uint32(items.size() - kept.size())
 	kept.calls, kept.abandoned = s.heard(kept.calls), s.heard(kept.abandoned)
+	for _, u := range items.uses {
+		s.typeErrors += uint64(u.TypeErrors)
+	}
 	if items.audited > 0 || items.auditLost || gap > 0 {
 		if recorded, err := t.audit(r, s, items, gap); err != nil {
 			return err

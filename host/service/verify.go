@@ -8,6 +8,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/flaghistory"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -22,6 +23,8 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	flags := v.all(flagIndex(service), func(flag string) string { return flagKey(service, flag) },
 		func() proto.Message { return new(statev1.FlagState) })
 	v.all(ingressIndex(service), ingressKey, func() proto.Message { return new(statev1.IngressState) })
+	v.all(flaghistory.Index(service), func(member string) string { return flaghistory.Key(service, member) },
+		func() proto.Message { return new(statev1.FlagChangeRecord) })
 	var weights statev1.Weights
 	v.read(weightsKey(service), &weights)
 	for key, m := range map[string]proto.Message{

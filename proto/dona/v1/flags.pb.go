@@ -354,6 +354,7 @@ type FlagChange struct {
 	Action        string                 `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"` // "create", "update", "delete" or "revert"
 	Before        string                 `protobuf:"bytes,6,opt,name=before,proto3" json:"before,omitempty"` // YAML, as in a service file; empty = the flag did not exist
 	After         string                 `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`   // likewise
+	Notes         []string               `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`   // for the user: what a revert kept, or why a definition is incomplete or missing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,6 +438,13 @@ func (x *FlagChange) GetAfter() string {
 	return ""
 }
 
+func (x *FlagChange) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
 type RevertFlagRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -444,6 +452,8 @@ type RevertFlagRequest struct {
 	To              *uint64                `protobuf:"varint,3,opt,name=to,proto3,oneof" json:"to,omitempty"` // restore the definition after this change; absent = the one before the latest change
 	Reason          string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	ExpectedVersion uint64                 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // 0 = unconditional
+	ExpectedChange  uint64                 `protobuf:"varint,6,opt,name=expected_change,json=expectedChange,proto3" json:"expected_change,omitempty"`    // the number of the latest change, which also protects a deleted flag; 0 = unconditional
+	Enable          bool                   `protobuf:"varint,7,opt,name=enable,proto3" json:"enable,omitempty"`                                          // let the revert enable a disabled flag
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -511,6 +521,20 @@ func (x *RevertFlagRequest) GetExpectedVersion() uint64 {
 		return x.ExpectedVersion
 	}
 	return 0
+}
+
+func (x *RevertFlagRequest) GetExpectedChange() uint64 {
+	if x != nil {
+		return x.ExpectedChange
+	}
+	return 0
+}
+
+func (x *RevertFlagRequest) GetEnable() bool {
+	if x != nil {
+		return x.Enable
+	}
+	return false
 }
 
 type DeleteFlagHistoryRequest struct {
@@ -605,7 +629,7 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\"m\n" +
 	"\x14ListFlagChangesReply\x12-\n" +
 	"\achanges\x18\x01 \x03(\v2\x13.dona.v1.FlagChangeR\achanges\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xb1\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc7\x01\n" +
 	"\n" +
 	"FlagChange\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
@@ -614,13 +638,16 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\tR\x06before\x12\x14\n" +
-	"\x05after\x18\a \x01(\tR\x05after\"\xa0\x01\n" +
+	"\x05after\x18\a \x01(\tR\x05after\x12\x14\n" +
+	"\x05notes\x18\b \x03(\tR\x05notes\"\xe1\x01\n" +
 	"\x11RevertFlagRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x13\n" +
 	"\x02to\x18\x03 \x01(\x04H\x00R\x02to\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12)\n" +
-	"\x10expected_version\x18\x05 \x01(\x04R\x0fexpectedVersionB\x05\n" +
+	"\x10expected_version\x18\x05 \x01(\x04R\x0fexpectedVersion\x12'\n" +
+	"\x0fexpected_change\x18\x06 \x01(\x04R\x0eexpectedChange\x12\x16\n" +
+	"\x06enable\x18\a \x01(\bR\x06enableB\x05\n" +
 	"\x03_to\"`\n" +
 	"\x18DeleteFlagHistoryRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +

@@ -51,13 +51,15 @@ type FlagsClient interface {
 	//
 	// Audit: none.
 	ListFlagChanges(ctx context.Context, in *ListFlagChangesRequest, opts ...grpc.CallOption) (*ListFlagChangesReply, error)
-	// Restores an earlier definition of a flag or segment, as a new change.
+	// Restores an earlier definition of a flag or segment, as a new change. A
+	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name or the reason is invalid.
 	//   - NOT_FOUND: the history has no such definition.
-	//   - FAILED_PRECONDITION: expected_version does not match; the definition refers to a
-	//     flag or segment that no longer exists.
+	//   - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
+	//     would change; the definition has another type, or refers to a flag or segment
+	//     that no longer exists.
 	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
@@ -151,13 +153,15 @@ type FlagsServer interface {
 	//
 	// Audit: none.
 	ListFlagChanges(context.Context, *ListFlagChangesRequest) (*ListFlagChangesReply, error)
-	// Restores an earlier definition of a flag or segment, as a new change.
+	// Restores an earlier definition of a flag or segment, as a new change. A
+	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name or the reason is invalid.
 	//   - NOT_FOUND: the history has no such definition.
-	//   - FAILED_PRECONDITION: expected_version does not match; the definition refers to a
-	//     flag or segment that no longer exists.
+	//   - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
+	//     would change; the definition has another type, or refers to a flag or segment
+	//     that no longer exists.
 	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.

@@ -323,7 +323,10 @@ func (x *EndpointCalls) GetLatencyUs() []uint64 {
 // that have one. Soft.
 type ExposureWindow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tallies       []*ExposureTally       `protobuf:"bytes,1,rep,name=tallies,proto3" json:"tallies,omitempty"` // by variant, reason, config_version; at most 64
+	Tallies       []*ExposureTally       `protobuf:"bytes,1,rep,name=tallies,proto3" json:"tallies,omitempty"`                               // by variant, reason, config_version; at most 64
+	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`                  // host's wall clock, to about a minute
+	TypeErrors    uint64                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`      // since the last day without one
+	TypeErrorMs   int64                  `protobuf:"varint,4,opt,name=type_error_ms,json=typeErrorMs,proto3" json:"type_error_ms,omitempty"` // the latest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +366,27 @@ func (x *ExposureWindow) GetTallies() []*ExposureTally {
 		return x.Tallies
 	}
 	return nil
+}
+
+func (x *ExposureWindow) GetUsedMs() int64 {
+	if x != nil {
+		return x.UsedMs
+	}
+	return 0
+}
+
+func (x *ExposureWindow) GetTypeErrors() uint64 {
+	if x != nil {
+		return x.TypeErrors
+	}
+	return 0
+}
+
+func (x *ExposureWindow) GetTypeErrorMs() int64 {
+	if x != nil {
+		return x.TypeErrorMs
+	}
+	return 0
 }
 
 type ExposureTally struct {
@@ -1231,6 +1255,8 @@ type FlagState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rule          *v1.FlagRule           `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"` // rule.version is set when read, from the record's version
 	Info          *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
+	ChangedMs     int64                  `protobuf:"varint,3,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`    // store clock; 0 = unknown
+	LastChange    uint64                 `protobuf:"varint,4,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"` // its number, which outlasts the history
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1279,6 +1305,185 @@ func (x *FlagState) GetInfo() *v1.FlagInfo {
 	return nil
 }
 
+func (x *FlagState) GetChangedMs() int64 {
+	if x != nil {
+		return x.ChangedMs
+	}
+	return 0
+}
+
+func (x *FlagState) GetLastChange() uint64 {
+	if x != nil {
+		return x.LastChange
+	}
+	return 0
+}
+
+// flaghistory/<service>/<member>; index flaghistory/<service>, with the member
+// <flag>/<number>/<size of this record> and the score unix_ms.
+type FlagChangeRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	UnixMs        int64                  `protobuf:"varint,2,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // store clock
+	Actor         string                 `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Action        string                 `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"` // empty if the record is corrupt
+	Before        *FlagDefinition        `protobuf:"bytes,6,opt,name=before,proto3" json:"before,omitempty"` // absent if the flag did not exist or was corrupt
+	After         *FlagDefinition        `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlagChangeRecord) Reset() {
+	*x = FlagChangeRecord{}
+	mi := &file_state_v1_service_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlagChangeRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlagChangeRecord) ProtoMessage() {}
+
+func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
+func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *FlagChangeRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *FlagChangeRecord) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *FlagChangeRecord) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
+func (x *FlagChangeRecord) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *FlagChangeRecord) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *FlagChangeRecord) GetBefore() *FlagDefinition {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *FlagChangeRecord) GetAfter() *FlagDefinition {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+// A flag in two parts, so that a change of its switch, percentage or owner does not copy its lists.
+type FlagDefinition struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Scalars     *v1.FlagRule           `protobuf:"bytes,1,opt,name=scalars,proto3" json:"scalars,omitempty"` // all but the repeated fields
+	Info        *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
+	ListsSha256 []byte                 `protobuf:"bytes,3,opt,name=lists_sha256,json=listsSha256,proto3" json:"lists_sha256,omitempty"`
+	// The repeated fields, as an encoded FlagRule. If large, they are only in the
+	// change that replaced them, or still in the flag's own record.
+	Lists         []byte `protobuf:"bytes,4,opt,name=lists,proto3,oneof" json:"lists,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlagDefinition) Reset() {
+	*x = FlagDefinition{}
+	mi := &file_state_v1_service_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlagDefinition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlagDefinition) ProtoMessage() {}
+
+func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
+func (*FlagDefinition) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *FlagDefinition) GetScalars() *v1.FlagRule {
+	if x != nil {
+		return x.Scalars
+	}
+	return nil
+}
+
+func (x *FlagDefinition) GetInfo() *v1.FlagInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+func (x *FlagDefinition) GetListsSha256() []byte {
+	if x != nil {
+		return x.ListsSha256
+	}
+	return nil
+}
+
+func (x *FlagDefinition) GetLists() []byte {
+	if x != nil {
+		return x.Lists
+	}
+	return nil
+}
+
 // svc/<service>/weights
 type Weights struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1291,7 +1496,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1508,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1521,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -1350,7 +1555,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1567,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1580,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -1397,7 +1602,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1614,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1627,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -1463,7 +1668,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1680,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1693,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1510,7 +1715,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1727,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1740,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1574,7 +1779,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1791,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1804,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Planning) GetHost() string {
@@ -1667,9 +1872,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06errors\x18\x03 \x03(\rR\x06errors\x12\x1a\n" +
 	"\bmeasured\x18\x04 \x03(\rR\bmeasured\x12\x1d\n" +
 	"\n" +
-	"latency_us\x18\x05 \x03(\x04R\tlatencyUs\"C\n" +
+	"latency_us\x18\x05 \x03(\x04R\tlatencyUs\"\xa1\x01\n" +
 	"\x0eExposureWindow\x121\n" +
-	"\atallies\x18\x01 \x03(\v2\x17.state.v1.ExposureTallyR\atallies\"\xab\x01\n" +
+	"\atallies\x18\x01 \x03(\v2\x17.state.v1.ExposureTallyR\atallies\x12\x17\n" +
+	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12\x1f\n" +
+	"\vtype_errors\x18\x03 \x01(\x04R\n" +
+	"typeErrors\x12\"\n" +
+	"\rtype_error_ms\x18\x04 \x01(\x03R\vtypeErrorMs\"\xab\x01\n" +
 	"\rExposureTally\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12'\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12%\n" +
@@ -1760,10 +1969,28 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"Y\n" +
+	"\rSTAGE_RETIRED\x10\x03\"\x99\x01\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12%\n" +
-	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\"~\n" +
+	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12\x1d\n" +
+	"\n" +
+	"changed_ms\x18\x03 \x01(\x03R\tchangedMs\x12\x1f\n" +
+	"\vlast_change\x18\x04 \x01(\x04R\n" +
+	"lastChange\"\xeb\x01\n" +
+	"\x10FlagChangeRecord\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
+	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x14\n" +
+	"\x05actor\x18\x03 \x01(\tR\x05actor\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06action\x18\x05 \x01(\tR\x06action\x120\n" +
+	"\x06before\x18\x06 \x01(\v2\x18.state.v1.FlagDefinitionR\x06before\x12.\n" +
+	"\x05after\x18\a \x01(\v2\x18.state.v1.FlagDefinitionR\x05after\"\xac\x01\n" +
+	"\x0eFlagDefinition\x12+\n" +
+	"\ascalars\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\ascalars\x12%\n" +
+	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12!\n" +
+	"\flists_sha256\x18\x03 \x01(\fR\vlistsSha256\x12\x19\n" +
+	"\x05lists\x18\x04 \x01(\fH\x00R\x05lists\x88\x01\x01B\b\n" +
+	"\x06_lists\"~\n" +
 	"\aWeights\x120\n" +
 	"\aweights\x18\x01 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x1d\n" +
 	"\n" +
@@ -1806,7 +2033,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),      // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),           // 1: state.v1.ServiceHead
@@ -1825,48 +2052,54 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*VariantHistory)(nil),        // 14: state.v1.VariantHistory
 	(*VariantRecord)(nil),         // 15: state.v1.VariantRecord
 	(*FlagState)(nil),             // 16: state.v1.FlagState
-	(*Weights)(nil),               // 17: state.v1.Weights
-	(*Quarantine)(nil),            // 18: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),    // 19: state.v1.QuarantinedVariant
-	(*Policy)(nil),                // 20: state.v1.Policy
-	(*PlanState)(nil),             // 21: state.v1.PlanState
-	(*Planning)(nil),              // 22: state.v1.Planning
-	nil,                           // 23: state.v1.EndpointState.LabelsEntry
-	nil,                           // 24: state.v1.VariantHistory.SyncedEntry
-	(v1.Reason)(0),                // 25: dona.v1.Reason
-	(*v1.Endpoint)(nil),           // 26: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0), // 27: dona.v1.VariantStatus.Outcome
-	(*v1.FlagRule)(nil),           // 28: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),           // 29: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),      // 30: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 31: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 32: dona.v1.Plan
+	(*FlagChangeRecord)(nil),      // 17: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),        // 18: state.v1.FlagDefinition
+	(*Weights)(nil),               // 19: state.v1.Weights
+	(*Quarantine)(nil),            // 20: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),    // 21: state.v1.QuarantinedVariant
+	(*Policy)(nil),                // 22: state.v1.Policy
+	(*PlanState)(nil),             // 23: state.v1.PlanState
+	(*Planning)(nil),              // 24: state.v1.Planning
+	nil,                           // 25: state.v1.EndpointState.LabelsEntry
+	nil,                           // 26: state.v1.VariantHistory.SyncedEntry
+	(v1.Reason)(0),                // 27: dona.v1.Reason
+	(*v1.Endpoint)(nil),           // 28: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0), // 29: dona.v1.VariantStatus.Outcome
+	(*v1.FlagRule)(nil),           // 30: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),           // 31: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),      // 32: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 33: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 34: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	25, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	26, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	23, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	27, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	28, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	25, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	26, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	28, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 8: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	15, // 9: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	24, // 10: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	26, // 10: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
 	0,  // 11: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	27, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	28, // 13: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	29, // 14: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	30, // 15: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	19, // 16: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	31, // 17: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	32, // 18: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	29, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	30, // 13: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	31, // 14: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	18, // 15: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	18, // 16: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	30, // 17: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	31, // 18: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	32, // 19: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	21, // 20: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	33, // 21: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	34, // 22: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -1874,13 +2107,14 @@ func file_state_v1_service_proto_init() {
 	if File_state_v1_service_proto != nil {
 		return
 	}
+	file_state_v1_service_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
