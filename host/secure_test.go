@@ -104,7 +104,7 @@ func TestSecuredHost(t *testing.T) {
 		{"metrics for nobody", anonymous, "https://" + r.http + "/metrics", 401},
 		{"metrics for an admin", clientTLS(ca.Source("/admin/ann")), "https://" + r.http + "/metrics", 200},
 		{"no metrics for a workload", clientTLS(ca.Source("/svc/web")), "https://" + r.http + "/metrics", 403},
-		{"a stranger", clientTLS(svidtest.Source{SVID: svidtest.NewCA(t, domain).Issue("/admin/ann"), Bundle: ca.Bundle()}), "https://" + r.http + "/healthz", 0},
+		{"a stranger", clientTLS(svidtest.Source{SVID: svidtest.NewCA(t, domain).Issue("/admin/ann"), Bundle: ca.Bundle()}), "https://" + r.http + "/metrics", 401},
 		{"TLS 1.2", old, "https://" + r.http + "/healthz", 0},
 		{"plaintext", nil, "http://" + r.http + "/healthz", 400},
 		{"ops metrics", nil, "http://" + r.ops + "/metrics", 200},

@@ -30,19 +30,27 @@ func ServerTLS(id Identity, domain spiffeid.TrustDomain) *tls.Config {
 	})
 }
 
-// HTTPServerTLS makes the client certificate optional. Its role is checked per
-// request, where the response can explain a rejection.
+// HTTPServerTLS makes the client certificate optional. The handshake accepts any, so
+// that a token works beside an unrelated one; Guard.Authenticate verifies it per request.
 func HTTPServerTLS(id Identity, domain spiffeid.TrustDomain) *tls.Config {
-	c := serverTLS(id, spiffeid.MatchMemberOf(domain))
+	c := tlsconfig.TLSServerConfig(id)
+	c.MinVersion, c.SessionTicketsDisabled = tls.VersionTLS13, true
 	c.ClientAuth = tls.RequestClientCert
-	verify := c.VerifyPeerCertificate
-	c.VerifyPeerCertificate = func(certs [][]byte, chains [][]*x509.Certificate) error {
-		if len(certs) == 0 {
-			return nil
-		}
-		return verify(certs, chains)
-	}
 	c.NextProtos = []string{"h2", "http/1.1"}
+	template := c.Clone()
+	// Unless the request names the current CAs, a browser offers every certificate it has.
+	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		bundle, err := id.GetX509BundleForTrustDomain(domain)
+		if err != nil {
+			return nil, err
+		}
+		current := template.Clone()
+		current.ClientCAs = x509.NewCertPool()
+		for _, ca := range bundle.X509Authorities() {
+			current.ClientCAs.AddCert(ca)
+		}
+		return current, nil
+	}
 	return c
 }
 
