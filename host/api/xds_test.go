@@ -8,6 +8,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	managerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	loadv3 "github.com/envoyproxy/go-control-plane/envoy/service/load_stats/v3"
 	"google.golang.org/grpc"
@@ -27,6 +29,7 @@ const (
 
 	cdsType = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
 	edsType = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
+	ldsType = "type.googleapis.com/envoy.config.listener.v3.Listener"
 	rdsType = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration"
 )
 
@@ -151,4 +154,21 @@ func TestXDSAnswersEveryName(t *testing.T) {
 	}
 	fatal(t, ads.SendMsg(subscription("", cdsType, names...)))
 	refused(t, "too many services", ads.RecvMsg(&discoveryv3.DiscoveryResponse{}), codes.ResourceExhausted, "256 services")
+}
+
+func TestXDSIgnoresThePortOfATarget(t *testing.T) {
+	e := newEdge(t)
+	e.variant("web", "v1")
+	ads := openXDS(t, e.conn, adsMethod, subscription("", ldsType, "web:8080"))
+	var response discoveryv3.DiscoveryResponse
+	var listener listenerv3.Listener
+	var manager managerv3.HttpConnectionManager
+	fatal(t, ads.RecvMsg(&response))
+	fatal(t, response.Resources[0].UnmarshalTo(&listener))
+	fatal(t, listener.GetApiListener().GetApiListener().UnmarshalTo(&manager))
+	if listener.Name != "web:8080" {
+		t.Errorf("the listener is named %q, not after the target", listener.Name)
+	}
+	fatal(t, ads.SendMsg(subscription("", rdsType, manager.GetRds().GetRouteConfigName())))
+	ads.expect("web/_all", 1)
 }

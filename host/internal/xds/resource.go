@@ -2,6 +2,7 @@ package xds
 
 import (
 	"crypto/sha256"
+	"net"
 	"slices"
 	"strings"
 
@@ -33,6 +34,18 @@ var typeURLs = [kinds]string{
 
 // fullState reports whether omitting a resource from a response deletes it.
 func (k kind) fullState() bool { return k == lds || k == cds }
+
+// service returns the service that a resource belongs to. A cluster is named
+// SERVICE/VARIANT, and a listener after the client's target, which can have a port.
+func (k kind) service(name string) string {
+	if at := strings.LastIndexByte(name, '/'); at >= 0 && (k == cds || k == eds) {
+		return name[:at]
+	}
+	if service, _, err := net.SplitHostPort(name); err == nil && k == lds {
+		return service
+	}
+	return name
+}
 
 // maxCachedBytes limits the cache of one config, since clients choose the names.
 const maxCachedBytes = 16 << 20
@@ -70,7 +83,7 @@ func (c *config) resource(key resourceKey) resource {
 	ring := c.hashHeader() != "" && !key.legacy
 	switch key.kind {
 	case lds:
-		m = c.listener()
+		m = c.listener(key.name)
 	case rds:
 		m = c.routeConfiguration(strings.Fields(key.warm), key.legacy)
 	case cds:

@@ -18,11 +18,11 @@ const (
 	permissionDenied = 7 // the gRPC status code
 )
 
-func (c *config) listener() *listenerv3.Listener {
+func (c *config) listener(name string) *listenerv3.Listener {
 	filter := func(name string, config *anypb.Any) *managerv3.HttpFilter {
 		return &managerv3.HttpFilter{Name: name, ConfigType: &managerv3.HttpFilter_TypedConfig{TypedConfig: config}}
 	}
-	return &listenerv3.Listener{Name: c.service, ApiListener: &listenerv3.ApiListener{ApiListener: pack(&managerv3.HttpConnectionManager{
+	return &listenerv3.Listener{Name: name, ApiListener: &listenerv3.ApiListener{ApiListener: pack(&managerv3.HttpConnectionManager{
 		RouteSpecifier: &managerv3.HttpConnectionManager_Rds{Rds: &managerv3.Rds{ConfigSource: overADS(), RouteConfigName: c.service}},
 		HttpFilters: []*managerv3.HttpFilter{
 			filter(faultFilter, pack(&faultv3.HTTPFault{})),

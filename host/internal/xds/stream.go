@@ -6,7 +6,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -184,10 +183,7 @@ func (st *stream) subscribe(k kind, req *discoveryv3.DiscoveryRequest) error {
 		if watches[i] = st.find(k, name); watches[i] != nil {
 			continue
 		}
-		service := name
-		if at := strings.LastIndexByte(name, '/'); at >= 0 && (k == cds || k == eds) {
-			service = name[:at]
-		}
+		service := k.service(name)
 		t, err := st.target(service, versionOf(req.VersionInfo, service))
 		if err != nil {
 			return err

@@ -1,9 +1,9 @@
-// The grpc-js equivalent of client.go.
+// The grpc-js equivalent of client.go, with a port in its target.
 const readline = require('node:readline');
 const grpc = require('@grpc/grpc-js');
 require('@grpc/grpc-js-xds').register();
 
-const client = new grpc.Client('xds:///web', grpc.credentials.createInsecure());
+const client = new grpc.Client('xds:///web:8080', grpc.credentials.createInsecure());
 const stringValue = (bytes) => bytes.subarray(2).toString(); // after the tag and length
 
 function call(headers) {

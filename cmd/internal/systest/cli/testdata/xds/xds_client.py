@@ -1,11 +1,11 @@
-"""The grpcio equivalent of client.go."""
+"""The grpcio equivalent of client.go, with a port in its target."""
 
 import json
 import sys
 
 import grpc
 
-channel = grpc.insecure_channel("xds:///web")
+channel = grpc.insecure_channel("xds:///web:8080")
 # Without a subscriber, grpcio 1.51 rarely polls its sockets unless a call is in flight.
 channel.subscribe(lambda state: None)
 method = channel.unary_unary("/test.Web/Name")
