@@ -152,6 +152,14 @@ func (a *api) FetchX509Bundles(_ *workload.X509BundlesRequest, stream workload.S
 	})
 }
 
+// FetchJWTBundles sends a bundle without keys. Dodona issues no JWT-SVIDs, but clients
+// that watch both kinds of bundle wait for this one.
+func (a *api) FetchJWTBundles(_ *workload.JWTBundlesRequest, stream workload.SpiffeWorkloadAPI_FetchJWTBundlesServer) error {
+	return a.each(stream.Context(), func(s *identity.SVID) error {
+		return stream.Send(&workload.JWTBundlesResponse{Bundles: map[string][]byte{s.ID().TrustDomain().IDString(): []byte(`{"keys":[]}`)}})
+	})
+}
+
 func (a *api) each(ctx context.Context, send func(*identity.SVID) error) error {
 	for {
 		s, changed := a.svid.Current()

@@ -217,3 +217,20 @@ func TestListen(t *testing.T) {
 		t.Errorf("a long path: %v", err)
 	}
 }
+
+// A bundle source waits for both the X.509 and the JWT bundles.
+func TestBundleSource(t *testing.T) {
+	ca, path := svidtest.NewCA(t, domain), socketPath(t)
+	own := svid(ca, time.Hour)
+	serve(t, path, newSource(own))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	bundles, err := workloadapi.NewBundleSource(ctx, workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+path)))
+	fatal(t, err)
+	defer func() { _ = bundles.Close() }()
+	got, err := bundles.GetBundleForTrustDomain(own.ID().TrustDomain())
+	fatal(t, err)
+	if !got.X509Bundle().Equal(own.Bundle) || len(got.JWTAuthorities()) != 0 {
+		t.Errorf("got %d CAs and %d JWT keys, want the CA alone", len(got.X509Authorities()), len(got.JWTAuthorities()))
+	}
+}
