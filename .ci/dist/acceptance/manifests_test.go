@@ -23,6 +23,17 @@ type object struct {
 	Spec     struct {
 		Template             struct{ Spec podSpec }
 		VolumeClaimTemplates []object
+
+		Endpoints, PodMetricsEndpoints []scrape // of a ServiceMonitor and a PodMonitor
+	}
+}
+
+type scrape struct {
+	Port        string
+	HonorLabels bool
+	TLSConfig   struct {
+		ServerName string
+		CA         struct{ ConfigMap struct{ Name, Key string } }
 	}
 }
 
@@ -142,6 +153,7 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		"host.replicas=2":               "requires redis.url",
 		"host.replica=2":                "/host/replica",
 		"redis.url=redis://a:b@redis":   "must not contain a password",
+		"monitoring.enabled=true":       "monitoring.tokenSecret",
 		"gateway.enabled=true":          "gateway.config.clients",
 		"services.web.serviceAccount=a": "namespace",
 		"keys.caSecret=absent":          "cannot read tls.crt",
@@ -175,6 +187,24 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		if out, err := helmTemplate(t).try("--set", values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("--set %s: want an error with %q, got %v: %.300s", values, want, err, out)
 		}
+	}
+}
+
+func TestChartMonitors(t *testing.T) {
+	if _, ok := render(t)["ServiceMonitor/dodona"]; ok {
+		t.Error("the chart requires Prometheus Operator by default")
+	}
+	got := render(t, "--set=monitoring.enabled=true,monitoring.tokenSecret=token")
+	hosts, pods := got["ServiceMonitor/dodona"].Spec.Endpoints, got["PodMonitor/dodona"].Spec.PodMetricsEndpoints
+	if len(hosts) != 1 || len(pods) != 1 || !hosts[0].HonorLabels || !pods[0].HonorLabels {
+		t.Fatalf("want one endpoint in each monitor, with honorLabels; got %+v and %+v", hosts, pods)
+	}
+	tls := hosts[0].TLSConfig
+	if !strings.Contains(got["ConfigMap/"+tls.CA.ConfigMap.Name].Data[tls.CA.ConfigMap.Key], "BEGIN CERTIFICATE") {
+		t.Errorf("%+v is not the trust bundle", tls.CA.ConfigMap)
+	}
+	if !strings.Contains(got["ConfigMap/dodona-host"].Data["dona.yaml"], "- "+tls.ServerName+"\n") {
+		t.Errorf("the hosts' certificates lack the name %s", tls.ServerName)
 	}
 }
 

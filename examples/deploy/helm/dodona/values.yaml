@@ -115,6 +115,15 @@ checker:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
 
+# A ServiceMonitor for the hosts and a PodMonitor for the other components. They require
+# Prometheus Operator.
+monitoring:
+  enabled: false
+  # A Secret with a viewer's API token in the key "token".
+  tokenSecret: ""
+  # The labels by which your Prometheus selects monitors, such as {release: prometheus}.
+  labels: {}
+
 # The sidecar that renews the identity of the proxy, gateway and checker.
 agent:
   resources:
