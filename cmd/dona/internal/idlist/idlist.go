@@ -28,9 +28,13 @@ var (
 	rounded    = regexp.MustCompile(`^\d[.,]\d+[Ee]\+\d+$`)
 )
 
-// Resolve replaces in_file in a rule from the command line. The path - is standard input.
-func Resolve(a *cliapp.App, rule string) (string, error) {
-	return flagrule.ResolveFiles(rule, func(path string) ([]string, error) { return read(a, path) })
+// Parse reads the files of a rule from the command line, and then parses the rule. The
+// path - is standard input.
+func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (parsed T, err error) {
+	if rule, err = flagrule.ResolveFiles(rule, func(path string) ([]string, error) { return read(a, path) }); err != nil {
+		return parsed, err
+	}
+	return parse(rule)
 }
 
 // read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.
