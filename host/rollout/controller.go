@@ -56,7 +56,7 @@ type Options struct {
 	// what follows a rollout ends with it. An error stops the end: it must be one
 	// of the store's, never an opinion.
 	Ended func(tx store.Tx, service string, end End) error
-	// Changed is called likewise for every transition after the start.
+	// Changed is called likewise for the start and every later transition.
 	Changed func(tx store.Tx, t Transition) error
 	// CheckIdle returns a Precondition error while something else, such as a deployment,
 	// controls a service's traffic. Automatic rollouts wait for it. Optional.

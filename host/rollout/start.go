@@ -206,6 +206,11 @@ func (p *Prepared) start(tx store.Tx, actor string, s *scene) error {
 	if p.begun, err = p.begin(tx, actor, s); err != nil {
 		return err
 	}
+	if c.o.Changed != nil {
+		if err := c.o.Changed(tx, Transition{Event: Started, Actor: actor, Record: p.begun, Steps: len(planOf(req).Steps)}); err != nil {
+			return err
+		}
+	}
 	return p.away // last: what else is refused is refused whether or not the plugin is there
 }
 

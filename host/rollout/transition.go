@@ -13,6 +13,8 @@ type Transition struct {
 	Steps   int
 	Percent float64 // the canary's share before the change
 	Alarm   string  // set if a rollback or abort is deferred
+
+	NextPercent float64 // the canary's share after the change
 }
 
 // announce reports a transition inside the transaction that writes it.
@@ -21,6 +23,7 @@ func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision,
 		return err
 	}
 	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.share()) / perPercent}
+	t.NextPercent = float64(d.Next.share()) / perPercent
 	if d.Next.deferred != 0 {
 		t.Alarm = d.Next.alarm()
 	}

@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
+	"text/template"
 
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/config/strict"
@@ -23,30 +26,38 @@ import (
 const (
 	maxReceivers = 32
 	maxFilters   = 256
+	maxHeaders   = 32
+	maxCluster   = 64
 	minKeyBytes  = 24
 )
 
+// reservedHeader matches the headers that the host or its HTTP client sets.
+var reservedHeader = regexp.MustCompile(`(?i)^(webhook-.*|proxy-.*|content-(type|length|encoding)|host|connection|keep-alive|expect|te|trailer|transfer-encoding|upgrade)$`)
+
 // Config is a validated notifications file. The zero value has no receivers.
 type Config struct {
+	cluster    string
 	consoleURL string
 	receivers  []*receiver
 }
 
 type receiver struct {
 	name     string
-	slack    bool
+	format   *format
+	template *template.Template // nil = the format's own body
+	headers  map[string]config.Secret
 	url, key config.Secret
 	services access.Scope // empty = all, and alarms about no service
-	events   []string     // empty = all
+	events   []string
 	client   *http.Client
 }
 
 func (r *receiver) wants(e *event) bool {
-	return (len(r.services) == 0 || r.services.Allows(e.Service)) && (len(r.events) == 0 || slices.Contains(r.events, e.Type))
+	return (len(r.services) == 0 || r.services.Allows(e.Service)) && slices.Contains(r.events, e.Type)
 }
 
 // Load reads a notifications file. The error lists every problem with its line, and
-// contains no URL or key.
+// contains no URL, key or header value.
 func Load(file string) (c Config, err error) {
 	text, err := strict.Load(file)
 	if err != nil {
@@ -61,6 +72,7 @@ func Load(file string) (c Config, err error) {
 	}
 	err = strict.Read(file, text, func(root strict.Value) {
 		root.Fields(strict.Fields{
+			"cluster":     func(v strict.Value) { v.String(&c.cluster, func(s string) error { return limits.Text(s, maxCluster) }) },
 			"console_url": func(v strict.Value) { v.String(&c.consoleURL, checkConsoleURL) },
 			"receivers":   func(v strict.Value) { v.Items(maxReceivers, add) },
 		}, "receivers")
@@ -73,18 +85,21 @@ func Load(file string) (c Config, err error) {
 
 func readReceiver(item strict.Value, file string) *receiver {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, IdleConnTimeout: maxBackoff}
-	r := &receiver{client: &http.Client{
+	r := &receiver{format: formatJSON, events: defaultTypes, client: &http.Client{
 		Transport: transport, Timeout: sendTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	needsKey, hasKey := item.IsMapping(), false
-	item.NotEmpty("services", "events", "ca_file")
+	var templateValue *strict.Value
+	knownFormat, hasKey := item.IsMapping(), false
+	item.NotEmpty("services", "events", "ca_file", "template", "headers")
 	item.Fields(strict.Fields{
 		"name": func(v strict.Value) { v.String(&r.name, limits.Name) },
 		"format": func(v strict.Value) {
-			format := v.Enum("json", "slack")
-			needsKey, r.slack = format == 0, format == 1
+			i := v.Enum("json", "slack", "form", "text")
+			knownFormat, r.format = i >= 0, []*format{formatJSON, formatSlack, formatForm, formatText}[max(0, i)]
 		},
+		"template": func(v strict.Value) { templateValue = &v },
+		"headers":  func(v strict.Value) { r.headers = readHeaders(v, file) },
 		"url": func(v strict.Value) {
 			r.url = config.ReadSecret(v, file)
 			if _, err := r.address(); err != nil {
@@ -105,10 +120,36 @@ func readReceiver(item strict.Value, file string) *receiver {
 			r.events = readFilter(v, func(v strict.Value, into *string) { *into = eventTypes[max(0, v.Enum(eventTypes...))] })
 		},
 	}, "name", "url")
-	if needsKey && !hasKey {
-		item.Refuse("requires signing_key, or format: slack")
+	switch {
+	case !knownFormat: // already reported
+	case templateValue != nil: // read last, because it depends on the format and the events
+		templateValue.String(new(string), r.setTemplate)
+	case r.format == formatForm || r.format == formatText:
+		item.Refuse("requires a template for this format")
+	case r.format == formatJSON && !hasKey:
+		item.Refuse("requires signing_key, a template or format: slack")
 	}
 	return r
+}
+
+func readHeaders(v strict.Value, file string) map[string]config.Secret {
+	headers := map[string]config.Secret{}
+	v.Entries(maxHeaders, func(name string, v strict.Value) {
+		name = http.CanonicalHeaderKey(name)
+		_, repeated := headers[name]
+		headers[name] = config.ReadSecret(v, file)
+		switch _, err := headerValue(headers[name]); {
+		case !httpguts.ValidHeaderFieldName(name):
+			v.Refuse("is not a valid header name")
+		case reservedHeader.MatchString(name):
+			v.Refuse("is a reserved header")
+		case repeated:
+			v.Refuse("is specified twice")
+		case err != nil:
+			v.Refuse("is invalid: %v", err)
+		}
+	})
+	return headers
 }
 
 func readFilter(v strict.Value, read func(strict.Value, *string)) (list []string) {
@@ -117,7 +158,7 @@ func readFilter(v strict.Value, read func(strict.Value, *string)) (list []string
 		read(item, &list[i])
 	})
 	if len(list) == 0 {
-		v.Refuse("must list 1 to %d items; remove the key to match everything", maxFilters)
+		v.Refuse("must list 1 to %d items; remove the key to use the default", maxFilters)
 	}
 	return list
 }
@@ -146,7 +187,7 @@ func checkConsoleURL(text string) error {
 	return nil
 }
 
-// address and signer resolve their secrets on every call, so that files can be rotated.
+// address, signer and headerValue resolve their secrets on every call, so that files can be rotated.
 func (r *receiver) address() (string, error) {
 	text, err := r.url.Resolve()
 	if text = strings.TrimSpace(text); err == nil && !isHTTP(text) {
@@ -165,4 +206,12 @@ func (r *receiver) signer() (*standardwebhooks.Webhook, error) {
 		return nil, fmt.Errorf("expected a key of at least %d bytes in base64; create one with: openssl rand -base64 32", minKeyBytes)
 	}
 	return standardwebhooks.NewWebhookRaw(key)
+}
+
+func headerValue(secret config.Secret) (string, error) {
+	text, err := secret.Resolve()
+	if text = strings.TrimSpace(text); err == nil && (text == "" || !httpguts.ValidHeaderFieldValue(text)) {
+		return "", errors.New("expected one line of text without control characters")
+	}
+	return text, err
 }

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"fmt"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -16,18 +17,27 @@ const (
 	typePromote  = "rollout.promote"
 	typeRaised   = "alarm.raised"
 	typeResolved = "alarm.resolved"
+	typeStart    = "rollout.start"
+	typeStep     = "rollout.step"
+	typeFlag     = "flag.change"
 )
 
-var eventTypes = []string{typeRollback, typeAbort, typeHold, typeApproval, typePromote, typeRaised, typeResolved}
+var (
+	// defaultTypes go to a receiver that lists no events. Existing receivers rely on this set.
+	defaultTypes  = []string{typeRollback, typeAbort, typeHold, typeApproval, typePromote, typeRaised, typeResolved}
+	activityTypes = []string{typeStart, typeStep, typeFlag}
+	eventTypes    = slices.Concat(defaultTypes, activityTypes)
+)
 
 // maxReason is in characters. Even fully escaped, a reason fits the 3,000 of a Slack section.
 const maxReason = 590
 
-// event is the body of a JSON webhook.
+// event is the body of a JSON webhook, and the data of a template.
 type event struct {
 	ID        string       `json:"id"`
 	Type      string       `json:"type"`
 	Timestamp time.Time    `json:"timestamp"`
+	Cluster   string       `json:"cluster,omitempty"`
 	Service   string       `json:"service,omitempty"`
 	Summary   string       `json:"summary"`
 	Reason    string       `json:"reason"`
@@ -36,6 +46,7 @@ type event struct {
 	Source    string       `json:"source,omitempty"` // of an alarm
 	AlarmID   string       `json:"alarm_id,omitempty"`
 	Rollout   *rolloutInfo `json:"rollout,omitempty"`
+	Flag      *flagInfo    `json:"flag,omitempty"`
 }
 
 type rolloutInfo struct {
@@ -45,6 +56,17 @@ type rolloutInfo struct {
 	Step    uint32  `json:"step"` // from 1
 	Steps   int     `json:"steps"`
 	Percent float64 `json:"percent"`
+
+	NextPercent float64 `json:"next_percent"`
+}
+
+// flagInfo has no values or rules, because they can be personal data.
+type flagInfo struct {
+	Key         string `json:"key"`
+	Action      string `json:"action"`
+	Disabled    bool   `json:"disabled"`
+	SwitchedOff bool   `json:"switched_off"`
+	More        int    `json:"more,omitempty"` // changes in the same transaction that have no event
 }
 
 // rolloutEvent returns nil for a transition that is not announced.
@@ -52,10 +74,17 @@ func rolloutEvent(t rollout.Transition) *event {
 	r, spec := t.Record, t.Record.GetSpec()
 	e := &event{
 		Service: spec.GetService(), Reason: r.Reason, Actor: t.Actor,
-		Rollout: &rolloutInfo{ID: r.Id, Canary: spec.GetCanaryVariant(), Stable: spec.GetStableVariant(), Step: r.StepIndex + 1, Steps: t.Steps, Percent: t.Percent},
+		Rollout: &rolloutInfo{
+			ID: r.Id, Canary: spec.GetCanaryVariant(), Stable: spec.GetStableVariant(),
+			Step: r.StepIndex + 1, Steps: t.Steps, Percent: t.Percent, NextPercent: t.NextPercent,
+		},
 	}
 	canary, at := e.Rollout.Canary, fmt.Sprintf(" at %g%% (step %d of %d)", t.Percent, e.Rollout.Step, t.Steps)
 	switch {
+	case t.Event == rollout.Started:
+		e.Type, e.Summary, e.Reason = typeStart, "started a rollout from "+e.Rollout.Stable+" to "+canary, ""
+	case t.Event == rollout.Stepped:
+		e.Type, e.Summary = typeStep, fmt.Sprintf("%s is now at %g%% (step %d of %d)", canary, t.NextPercent, e.Rollout.Step, t.Steps)
 	case t.Event == rollout.Rollback:
 		e.Type, e.Summary = typeRollback, canary+" was rolled back to "+e.Rollout.Stable+at
 	case t.Event == rollout.WasAborted:

@@ -1,14 +1,16 @@
-// Package notify sends rollout events and alarms to webhooks and Slack. Package host runs it.
+// Package notify sends rollout events, flag changes and alarms to webhooks and chat
+// services. Package host runs it.
 //
-// An event is appended to a bounded log by the transaction that causes it. For each
-// receiver, the host that holds its lease delivers the log in order and stores a cursor
-// afterwards, so delivery is at least once.
+// An event is appended to a bounded queue by the transaction that causes it. For each
+// queue and receiver, the host that holds the lease delivers the events in order and stores
+// a cursor afterwards, so delivery is at least once.
 package notify
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,11 +25,26 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
+const keptEvents = 5000 // per queue
+
+// A queue is the prefix of the keys of one event log. Activity has its own, so that it cannot
+// delay or displace a rollback or an alarm, and so that older hosts never read it.
+type queue string
+
 const (
-	eventLog   = "notify/events"
-	headKey    = "notify/head" // wakes the senders, because logs cannot be watched
-	keptEvents = 5000
+	mainQueue     queue = "notify/"
+	activityQueue queue = "notify/activity/"
 )
+
+func (q queue) log() string  { return string(q) + "events" }
+func (q queue) head() string { return string(q) + "head" } // wakes the senders, because logs cannot be watched
+
+func queueOf(eventType string) queue {
+	if slices.Contains(activityTypes, eventType) {
+		return activityQueue
+	}
+	return mainQueue
+}
 
 // Options wires a Notifier.
 type Options struct {
@@ -70,8 +87,12 @@ func (n *Notifier) Run(ctx context.Context) error {
 	}
 	var senders sync.WaitGroup
 	for _, r := range n.o.Config.receivers {
-		s := &sender{Notifier: n, to: r}
-		senders.Go(func() { _ = n.o.Cluster.RunLeased(ctx, "notify/"+r.name, s.run) }) // run ends only with its lease
+		for _, q := range []queue{mainQueue, activityQueue} {
+			if q == mainQueue || slices.ContainsFunc(r.events, func(t string) bool { return queueOf(t) == q }) {
+				s := &sender{Notifier: n, from: q, to: r}
+				senders.Go(func() { _ = n.o.Cluster.RunLeased(ctx, string(q)+r.name, s.run) }) // run ends only with its lease
+			}
+		}
 	}
 	n.watchAlarms(ctx)
 	senders.Wait()
@@ -98,6 +119,7 @@ func (n *Notifier) enqueue(tx store.Tx, e *event) (err error) {
 		return nil
 	}
 	e.Timestamp, e.Reason, e.URL = tx.Now().UTC().Truncate(time.Millisecond), clip(e.Reason), n.link(e)
+	e.Cluster = n.o.Config.cluster
 	if entry.EventJson, err = json.Marshal(e); err != nil {
 		return err
 	}
@@ -105,14 +127,15 @@ func (n *Notifier) enqueue(tx store.Tx, e *event) (err error) {
 	if err != nil {
 		return err
 	}
-	seq, err := tx.Append(eventLog, payload)
+	q := queueOf(e.Type)
+	seq, err := tx.Append(q.log(), payload)
 	if err == nil && seq > keptEvents {
-		err = tx.Trim(eventLog, seq-keptEvents)
+		err = tx.Trim(q.log(), seq-keptEvents)
 	}
 	if err != nil {
 		return err
 	}
-	return store.Save(tx, headKey, &statev1.NotificationCursor{Seq: seq})
+	return store.Save(tx, q.head(), &statev1.NotificationCursor{Seq: seq})
 }
 
 // link returns the event's page in the web console.
@@ -120,6 +143,8 @@ func (n *Notifier) link(e *event) string {
 	switch base := n.o.Config.consoleURL; {
 	case base == "" || e.Service == "":
 		return base
+	case e.Flag != nil:
+		return base + "#/services/" + e.Service + "/flags/" + e.Flag.Key
 	case e.Rollout == nil:
 		return base + "#/services/" + e.Service
 	default:

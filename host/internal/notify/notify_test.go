@@ -272,3 +272,35 @@ func TestLoadReportsEveryProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestPermanentRejectionsDoNotBlockTheQueue(t *testing.T) {
+	for status, want := range map[int]string{
+		http.StatusConflict: "web2", http.StatusUnsupportedMediaType: "web2",
+		http.StatusUnauthorized: "web1,web2", http.StatusNotFound: "web1,web2", http.StatusBadGateway: "web1,web2",
+	} {
+		inWorld(t, func(w *world) {
+			w.respond(status)
+			n, _ := w.host("a", false)
+			w.rollBack(n, "web1")
+			w.expect(15*time.Minute, "web1,Dodona: notify alarm raised", "")
+			w.respond(http.StatusOK)
+			w.rollBack(n, "web2")
+			w.expect(4*time.Minute, "web2,Dodona: notify alarm resolved", want)
+		})
+	}
+}
+
+func TestGoneDropsTheEventAndKeepsTheAlarm(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.respond(http.StatusGone)
+		n, _ := w.host("a", false)
+		w.rollBack(n, "web1", "web2")
+		w.expect(5*time.Second, "web1,web2,Dodona: notify alarm raised", "")
+		w.expect(time.Hour, "", "")
+		if attempts := w.respond(http.StatusOK); attempts != 2 {
+			w.Errorf("%d attempts, want one per event", attempts)
+		}
+		w.rollBack(n, "web3")
+		w.expect(2*time.Minute, "web3,Dodona: notify alarm resolved", "web3")
+	})
+}

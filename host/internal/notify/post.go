@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -34,16 +35,25 @@ func (e statusError) Error() string {
 	return fmt.Sprintf("HTTP %d %s", e.code, http.StatusText(e.code))
 }
 
-func (e statusError) rejectsEvent() bool {
-	return e.code == http.StatusBadRequest || e.code == http.StatusRequestEntityTooLarge || e.code == http.StatusUnprocessableEntity
+// receiverErrors are the 4xx statuses that would affect any event. They pass, or an operator
+// corrects the URL or credentials, so the events are worth keeping.
+var receiverErrors = []int{
+	http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed,
+	http.StatusProxyAuthRequired, http.StatusRequestTimeout, http.StatusTooManyRequests,
 }
 
-// post makes one attempt. Its error contains no part of the URL, the key or the response body.
+// retryFor is the age at which an event is dropped. It is short if the receiver rejects
+// the event itself, which blocks the later ones.
+func (e statusError) retryFor() time.Duration {
+	if e.code/100 == 4 && !slices.Contains(receiverErrors, e.code) {
+		return 10 * time.Minute
+	}
+	return 24 * time.Hour
+}
+
+// post makes one attempt. Its error contains no part of the URL, the key, a header or the response body.
 func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
 	address, err := r.address()
-	if err == nil && r.slack {
-		body, err = slackMessage(e)
-	}
 	if err != nil {
 		return err
 	}
@@ -51,9 +61,16 @@ func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
 	if err != nil {
 		return withoutURL(err)
 	}
-	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Content-Type", r.format.contentType)
 	req.Header.Set("User-Agent", "dodona")
 	req.Header.Set(standardwebhooks.HeaderWebhookID, e.ID)
+	for name, secret := range r.headers {
+		value, err := headerValue(secret)
+		if err != nil {
+			return fmt.Errorf("header %s: %w", name, err)
+		}
+		req.Header.Set(name, value)
+	}
 	if r.key != (config.Secret{}) {
 		if err := r.sign(req.Header, e.ID, body); err != nil {
 			return err

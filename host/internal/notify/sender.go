@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -21,26 +22,24 @@ const (
 	readBatch     = 64
 	maxBackoff    = time.Minute
 	alarmAttempts = 5
-	retryFor      = 24 * time.Hour
-	// retryRejectedFor keeps an event that the receiver cannot process from blocking the rest.
-	retryRejectedFor = 10 * time.Minute
 )
 
-// sender delivers the log to one receiver.
+// sender delivers one queue to one receiver.
 type sender struct {
 	*Notifier
-	to *receiver
+	from queue
+	to   *receiver
 	// finished is the last entry processed. It is not sent again while the cursor cannot be saved.
 	finished []byte
 }
 
-func (s *sender) cursorKey() string { return "notify/cursor/" + s.to.name }
+func (s *sender) cursorKey() string { return string(s.from) + "cursor/" + s.to.name }
 func (s *sender) alarmKey() string  { return "notify/" + s.to.name }
 
 func (s *sender) run(ctx context.Context, lease cluster.Lease) error {
 	defer s.to.client.CloseIdleConnections()
 	defer s.o.Alarms.Clear(s.alarmKey())
-	queued := s.o.Store.Watch(ctx, headKey)
+	queued := s.o.Store.Watch(ctx, s.from.head())
 	for ctx.Err() == nil {
 		switch idle, err := s.step(ctx, lease); {
 		case errors.Is(err, cluster.ErrLeaseLost):
@@ -62,7 +61,7 @@ func (s *sender) step(ctx context.Context, lease cluster.Lease) (idle bool, err 
 	if err := s.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		cursor.Reset()
 		if err = cmp.Or(lease.Check(tx), load(tx, s.cursorKey(), &cursor)); err == nil {
-			entries, err = tx.ReadLog(eventLog, cursor.Seq+1, readBatch)
+			entries, err = tx.ReadLog(s.from.log(), cursor.Seq+1, readBatch)
 		}
 		return err
 	}); err != nil || len(entries) == 0 {
@@ -95,7 +94,7 @@ func (s *sender) step(ctx context.Context, lease cluster.Lease) (idle bool, err 
 }
 
 func (s *sender) advance(tx store.Tx, lease cluster.Lease, to store.LogEntry) error {
-	now, err := tx.ReadLog(eventLog, to.Seq, 1)
+	now, err := tx.ReadLog(s.from.log(), to.Seq, 1)
 	if err := cmp.Or(err, lease.Check(tx)); err != nil {
 		return err
 	}
@@ -105,8 +104,15 @@ func (s *sender) advance(tx store.Tx, lease cluster.Lease, to store.LogEntry) er
 	return store.Save(tx, s.cursorKey(), &statev1.NotificationCursor{Seq: to.Seq})
 }
 
-// deliver retries until the event is accepted or expires. It returns false if ctx ends first.
-func (s *sender) deliver(ctx context.Context, e *event, body []byte) bool {
+// deliver retries until the event is accepted or dropped. It returns false if ctx ends first.
+func (s *sender) deliver(ctx context.Context, e *event, payload []byte) bool {
+	body, err := s.to.body(e, payload)
+	if err != nil {
+		problem := fmt.Sprintf("receiver %s has a template that fails for %s: %v", s.to.name, e.Type, err)
+		s.o.Alarms.RaiseFor(s.alarmKey()+"/template", problem, time.Hour)
+		s.drop(1, problem)
+		return true
+	}
 	for attempt, backoff := 1, time.Second; ; attempt, backoff = attempt+1, min(2*backoff, maxBackoff) {
 		err := s.to.post(ctx, e, body)
 		if err == nil {
@@ -119,13 +125,14 @@ func (s *sender) deliver(ctx context.Context, e *event, body []byte) bool {
 		}
 		s.results.WithLabelValues(s.to.name, "failed").Inc()
 		s.o.Logger.Warn("cannot deliver a notification", "receiver", s.to.name, "event", e.ID, "attempt", attempt, "error", err)
-		if attempt == alarmAttempts {
+		var response statusError
+		errors.As(err, &response)
+		expired := response.code == http.StatusGone || time.Since(e.Timestamp) > response.retryFor()
+		if attempt >= alarmAttempts || expired {
 			s.o.Alarms.Raise(s.alarmKey(), fmt.Sprintf("receiver %s is not accepting notifications: %v", s.to.name, err))
 		}
-		var response statusError
-		rejected := errors.As(err, &response) && response.rejectsEvent()
-		if age := time.Since(e.Timestamp); age > retryFor || rejected && age > retryRejectedFor {
-			s.drop(1, "event "+e.ID+" expired")
+		if expired {
+			s.drop(1, fmt.Sprintf("gave up on event %s: %v", e.ID, err))
 			return true
 		}
 		if !sleep(ctx, max(backoff, response.retryAfter)) {

@@ -15,7 +15,11 @@ func slackMessage(e *event) ([]byte, error) {
 	plain := func(text string) object {
 		return object{"type": "plain_text", "text": slackEscaper.Replace(text), "emoji": false}
 	}
-	blocks := []object{{"type": "section", "text": plain(e.Summary)}}
+	summary := e.Summary
+	if e.Cluster != "" {
+		summary = "[" + e.Cluster + "] " + summary
+	}
+	blocks := []object{{"type": "section", "text": plain(summary)}}
 	if strings.TrimSpace(e.Reason) != "" {
 		blocks = append(blocks, object{"type": "section", "text": plain(e.Reason)})
 	}
@@ -24,7 +28,7 @@ func slackMessage(e *event) ([]byte, error) {
 		footer = append(footer, object{"type": "mrkdwn", "text": "<" + slackEscaper.Replace(e.URL) + "|Open in Dodona>"})
 	}
 	return json.Marshal(object{
-		"text": slackEscaper.Replace(e.Summary), "mrkdwn": false, "unfurl_links": false,
+		"text": slackEscaper.Replace(summary), "mrkdwn": false, "unfurl_links": false,
 		"blocks": append(blocks, object{"type": "context", "elements": footer}),
 	})
 }
