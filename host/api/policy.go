@@ -248,6 +248,11 @@ var Policy = map[string]Rule{
 	donav1.Insights_GetEvidence_FullMethodName:          admin(Viewer, Deployer),
 	donav1.Insights_Explain_FullMethodName:              admin(Viewer, Deployer),
 
+	donav1.Flags_ListFlags_FullMethodName:         admin(Viewer, Deployer),
+	donav1.Flags_ListFlagChanges_FullMethodName:   admin(Viewer, Deployer),
+	donav1.Flags_RevertFlag_FullMethodName:        admin(Deployer),
+	donav1.Flags_DeleteFlagHistory_FullMethodName: admin(),
+
 	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
 	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),
 	donav1.Declarative_Export_FullMethodName: admin(Viewer, Deployer),

@@ -115,6 +115,7 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
+	donav1.RegisterFlagsServer(both, &flagsServer{c: o.ControlPlane})
 	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))
 	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})

@@ -159,7 +159,9 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 		old, key := new(statev1.FlagState), req.Rule.Flag
 		version, corrupt, err := loadOld(tx, keys[i], old)
 		if err == nil && corrupt { // repairing a flag must not show it to browsers
-			old.Info, err = history.LatestInfo(tx, key)
+			var changes []*statev1.FlagChangeRecord
+			changes, err = history.Changes(tx, key, nil)
+			old.Info = flaghistory.LatestInfo(changes)
 		}
 		if err != nil {
 			return err

@@ -148,7 +148,7 @@ func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, 
 func needsStore(method string) bool {
 	for _, service := range []grpc.ServiceDesc{donav1.ControlPlane_ServiceDesc, donav1.Access_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc,
 		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc, donav1.Insights_ServiceDesc, donav1.Declarative_ServiceDesc,
-		donav1.EndpointSync_ServiceDesc} {
+		donav1.EndpointSync_ServiceDesc, donav1.Flags_ServiceDesc} {
 		if strings.HasPrefix(method, "/"+service.ServiceName+"/") {
 			return true
 		}

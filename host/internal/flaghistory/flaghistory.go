@@ -7,6 +7,7 @@ package flaghistory
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -161,15 +162,14 @@ func (h *History) Changes(tx store.ReadTx, flag string, current *donav1.FlagRule
 	return changes, nil
 }
 
-// LatestInfo returns the newest FlagInfo of a flag that the history has, or nil.
-func (h *History) LatestInfo(tx store.ReadTx, flag string) (*donav1.FlagInfo, error) {
-	changes, err := h.Changes(tx, flag, nil)
+// LatestInfo returns the newest FlagInfo in the result of Changes, or nil.
+func LatestInfo(changes []*statev1.FlagChangeRecord) *donav1.FlagInfo {
 	for _, c := range changes {
-		if c.After != nil {
-			return c.After.Info, nil
+		if d := cmp.Or(c.After, c.Before); d != nil {
+			return d.Info
 		}
 	}
-	return nil, err
+	return nil
 }
 
 // Split converts a rule, without its version, to the stored form. It returns nil for nil.

@@ -2791,9 +2791,9 @@ func (x *SetFlagRequest) GetInfo() *FlagInfo {
 // What the host keeps beside the definition of a flag or segment. Snapshots omit it.
 type FlagInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Description   string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`
-	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
-	ServerOnly    bool                   `protobuf:"varint,3,opt,name=server_only,json=serverOnly,proto3" json:"server_only,omitempty"` // hidden from the OFREP tokens that browsers use
+	Description   string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`                  // at most 1,024 bytes
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`                              // at most 256 bytes
+	ServerOnly    bool                   `protobuf:"varint,3,opt,name=server_only,json=serverOnly,proto3" json:"server_only,omitempty"` // hidden from the OFREP tokens that browsers use; not for segments
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -152,7 +152,7 @@ type ControlPlaneClient interface {
 	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
 	//     variant or values, or has an unknown operator or unsuitable values; patterns
 	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
-	//     or is 2 on a flag whose extended fields were dropped.
+	//     or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
 	//   - NOT_FOUND: the flag to delete does not exist.
 	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
 	//     the change would leave a reference to a missing flag, segment or variant, a
@@ -811,7 +811,7 @@ type ControlPlaneServer interface {
 	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
 	//     variant or values, or has an unknown operator or unsuitable values; patterns
 	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
-	//     or is 2 on a flag whose extended fields were dropped.
+	//     or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
 	//   - NOT_FOUND: the flag to delete does not exist.
 	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
 	//     the change would leave a reference to a missing flag, segment or variant, a

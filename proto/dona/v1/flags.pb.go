@@ -118,16 +118,18 @@ func (x *ListFlagsReply) GetFlags() []*FlagDetail {
 }
 
 type FlagDetail struct {
-	state               protoimpl.MessageState `protogen:"open.v1"`
-	Flag                string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`        // a segment is "segment:NAME"
-	Version             uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // for expected_version
-	Info                *FlagInfo              `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
-	Definition          string                 `protobuf:"bytes,4,opt,name=definition,proto3" json:"definition,omitempty"`                                    // YAML, as in a service file
-	DefinitionJson      string                 `protobuf:"bytes,5,opt,name=definition_json,json=definitionJson,proto3" json:"definition_json,omitempty"`      // the same, as JSON
-	ChangedUnixMs       int64                  `protobuf:"varint,6,opt,name=changed_unix_ms,json=changedUnixMs,proto3" json:"changed_unix_ms,omitempty"`      // 0 = unknown
-	LastUsedUnixMs      int64                  `protobuf:"varint,7,opt,name=last_used_unix_ms,json=lastUsedUnixMs,proto3" json:"last_used_unix_ms,omitempty"` // 0 = no use has been reported
-	TypeErrors          uint64                 `protobuf:"varint,8,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`                 // recent evaluations with an attribute that a rule could not use
-	LastTypeErrorUnixMs int64                  `protobuf:"varint,9,opt,name=last_type_error_unix_ms,json=lastTypeErrorUnixMs,proto3" json:"last_type_error_unix_ms,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Flag    string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`        // a segment is "segment:NAME"
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // for expected_version
+	Info    *FlagInfo              `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
+	// YAML, as in a service file. In a flag over 256 KiB, lists of over 1,000 values are
+	// abridged. A text that is still over 1 MiB is replaced by a comment.
+	Definition          string `protobuf:"bytes,4,opt,name=definition,proto3" json:"definition,omitempty"`
+	DefinitionJson      string `protobuf:"bytes,5,opt,name=definition_json,json=definitionJson,proto3" json:"definition_json,omitempty"`      // the same, as JSON; empty instead of the comment
+	ChangedUnixMs       int64  `protobuf:"varint,6,opt,name=changed_unix_ms,json=changedUnixMs,proto3" json:"changed_unix_ms,omitempty"`      // 0 = unknown
+	LastUsedUnixMs      int64  `protobuf:"varint,7,opt,name=last_used_unix_ms,json=lastUsedUnixMs,proto3" json:"last_used_unix_ms,omitempty"` // to about a minute; 0 = no use has been reported, as for every segment
+	TypeErrors          uint64 `protobuf:"varint,8,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`                 // evaluations with an attribute that a rule could not use, since the last 24 h without one
+	LastTypeErrorUnixMs int64  `protobuf:"varint,9,opt,name=last_type_error_unix_ms,json=lastTypeErrorUnixMs,proto3" json:"last_type_error_unix_ms,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -229,7 +231,7 @@ type ListFlagChangesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`                          // a segment is "segment:NAME"
-	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 0 = 20; a page of large definitions can be shorter
+	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 0 = 50, at most 200; a page of large definitions can be shorter
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -351,10 +353,10 @@ type FlagChange struct {
 	UnixMs        int64                  `protobuf:"varint,2,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	Actor         string                 `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Action        string                 `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"` // "create", "update", "delete" or "revert"
-	Before        string                 `protobuf:"bytes,6,opt,name=before,proto3" json:"before,omitempty"` // YAML, as in a service file; empty = the flag did not exist
+	Action        string                 `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"` // "create", "update", "delete" or "revert"; empty if the record is corrupt
+	Before        string                 `protobuf:"bytes,6,opt,name=before,proto3" json:"before,omitempty"` // as FlagDetail.definition; empty = the flag did not exist or was corrupt
 	After         string                 `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`   // likewise
-	Notes         []string               `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`   // for the user: what a revert kept, or why a definition is incomplete or missing
+	Notes         []string               `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`   // for the user, such as what a revert did to the kill switch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,7 +451,7 @@ type RevertFlagRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Flag            string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`    // a segment is "segment:NAME"
-	To              *uint64                `protobuf:"varint,3,opt,name=to,proto3,oneof" json:"to,omitempty"` // restore the definition after this change; absent = the one before the latest change
+	To              *uint64                `protobuf:"varint,3,opt,name=to,proto3,oneof" json:"to,omitempty"` // restore the definition after this change, or before change 1 if 0; absent = the one before the latest change
 	Reason          string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	ExpectedVersion uint64                 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // 0 = unconditional
 	ExpectedChange  uint64                 `protobuf:"varint,6,opt,name=expected_change,json=expectedChange,proto3" json:"expected_change,omitempty"`    // the number of the latest change, which also protects a deleted flag; 0 = unconditional

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/internal/apply"
+	"github.com/dodona-project/dodona/host/internal/flaghistory"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+// These keep a response within gRPC's default limit of 4 MiB.
+const (
+	exactFlagBytes  = 256 << 10 // the long lists of a larger flag are abridged
+	definitionBytes = 1 << 20   // a longer text is omitted
+	changePageBytes = 1 << 20   // a page ends after the change that exceeds this
+)
+
+// flagsServer serves dona.v1.Flags.
+type flagsServer struct {
+	donav1.UnimplementedFlagsServer
+	c *ControlPlane // nil while the host waits for its store, when the guard rejects all calls
+}
+
+func (s *flagsServer) ListFlags(ctx context.Context, req *donav1.ListFlagsRequest) (*donav1.ListFlagsReply, error) {
+	if err := refusal.Check("service", limits.Service(req.Service)); err != nil {
+		return nil, err
+	}
+	var flags []*statev1.FlagState
+	reply, wall := &donav1.ListFlagsReply{}, s.c.Wall()
+	err := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		if flags, err = s.selectFlags(tx, req); err == nil {
+			reply.Flags, err = s.c.Plane.FlagDetails(tx, flags, wall)
+		}
+		return err
+	})
+	if err == nil && req.Flag != "" {
+		reply.Flags[0].Definition, reply.Flags[0].DefinitionJson = renderFlag(flags[0].Rule, flags[0].Info)
+	}
+	return reply, err
+}
+
+func (s *flagsServer) selectFlags(tx store.ReadTx, req *donav1.ListFlagsRequest) ([]*statev1.FlagState, error) {
+	if exists, err := s.c.Plane.Exists(tx, req.Service); !exists {
+		return nil, cmp.Or[error](err, refusal.New(refusal.NotFound, "service %s not found", req.Service))
+	}
+	if req.Flag == "" {
+		return s.c.Plane.FlagStates(tx, req.Service)
+	}
+	flag, err := s.c.Plane.FlagState(tx, req.Service, req.Flag)
+	return []*statev1.FlagState{flag}, err
+}
+
+// ListFlagChanges uses the first number of the next page as its page token.
+func (s *flagsServer) ListFlagChanges(ctx context.Context, req *donav1.ListFlagChangesRequest) (*donav1.ListFlagChangesReply, error) {
+	size, err := pageSize(req.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	first, err := strconv.ParseUint(req.PageToken, 10, 64)
+	if err != nil && req.PageToken != "" {
+		return nil, refusal.Field("page_token", "is invalid; omit it to start from the first page")
+	}
+	var changes []*statev1.FlagChangeRecord
+	err = s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		changes, err = s.c.Plane.FlagHistory(tx, req.Service, req.Flag)
+		return err
+	})
+	reply := &donav1.ListFlagChangesReply{}
+	for _, c := range slices.DeleteFunc(changes, func(c *statev1.FlagChangeRecord) bool { return req.PageToken != "" && c.Number > first }) {
+		if len(reply.Changes) == size || proto.Size(reply) > changePageBytes {
+			reply.NextPageToken = strconv.FormatUint(c.Number, 10)
+			break
+		}
+		reply.Changes = append(reply.Changes, flagChange(c))
+	}
+	return reply, err
+}
+
+func (s *flagsServer) RevertFlag(ctx context.Context, req *donav1.RevertFlagRequest) (*donav1.FlagChange, error) {
+	change, notes, err := s.c.Plane.RevertFlag(ctx, actor(ctx), req)
+	if err != nil {
+		return nil, err
+	}
+	return flagChange(change, notes...), nil
+}
+
+func (s *flagsServer) DeleteFlagHistory(ctx context.Context, req *donav1.DeleteFlagHistoryRequest) (*donav1.Empty, error) {
+	return &donav1.Empty{}, s.c.Plane.DeleteFlagHistory(ctx, actor(ctx), req)
+}
+
+func flagChange(c *statev1.FlagChangeRecord, notes ...string) *donav1.FlagChange {
+	if c.Action == "" {
+		notes = append(notes, "the record of this change is corrupt")
+	}
+	text := func(d *statev1.FlagDefinition) string {
+		rule := flaghistory.Join(d)
+		if d != nil && rule == nil {
+			return "# The rules of this definition were not kept.\n"
+		}
+		asYAML, _ := renderFlag(rule, d.GetInfo())
+		return asYAML
+	}
+	return &donav1.FlagChange{
+		Number: c.Number, UnixMs: c.UnixMs, Actor: c.Actor, Reason: c.Reason, Action: c.Action, Before: text(c.Before), After: text(c.After), Notes: notes,
+	}
+}
+
+func renderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON string) {
+	if proto.Size(rule) > exactFlagBytes {
+		rule = flagrule.Abridge(rule)
+	}
+	if asYAML, asJSON = apply.RenderFlag(rule, info); max(len(asYAML), len(asJSON)) > definitionBytes {
+		return "# This definition is too large to show.\n", ""
+	}
+	return asYAML, asJSON
+}

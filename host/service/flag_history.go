@@ -1,0 +1,191 @@
+package service
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/flaghistory"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+func checkFlagNames(service, key string) error {
+	return cmp.Or(refusal.Check("service", limits.Service(service)), refusal.Check("flag", limits.Name(strings.TrimPrefix(key, flagrule.SegmentPrefix))))
+}
+
+// FlagState reads one flag or segment. Refusals: Invalid, NotFound.
+func (p *Plane) FlagState(tx store.ReadTx, service, key string) (*statev1.FlagState, error) {
+	if err := checkFlagNames(service, key); err != nil {
+		return nil, err
+	}
+	state := new(statev1.FlagState)
+	version, err := load(tx, flagKey(service, key), state)
+	if version == 0 {
+		return nil, cmp.Or(err, errNoFlag(service, key))
+	}
+	state.Rule.Version = version
+	return state, nil
+}
+
+// FlagHistory returns the changes of a flag or segment, newest first. Refusals: Invalid,
+// NotFound (it does not exist and has no history).
+func (p *Plane) FlagHistory(tx store.ReadTx, service, key string) ([]*statev1.FlagChangeRecord, error) {
+	f, err := loadFlagPast(tx, service, key)
+	return f.changes, err
+}
+
+// flagPast is a flag and its history.
+type flagPast struct {
+	current statev1.FlagState // empty if the flag is deleted or corrupt
+	version uint64
+	changes []*statev1.FlagChangeRecord // newest first
+}
+
+func loadFlagPast(tx store.ReadTx, service, key string) (f *flagPast, err error) {
+	f = new(flagPast)
+	if err := checkFlagNames(service, key); err != nil {
+		return f, err
+	}
+	if f.version, _, err = loadOld(tx, flagKey(service, key), &f.current); err != nil {
+		return f, err
+	}
+	history, err := flaghistory.Open(tx, service)
+	if err != nil {
+		return f, err
+	}
+	if f.changes, err = history.Changes(tx, key, f.current.Rule); err == nil && f.version == 0 && len(f.changes) == 0 {
+		err = errNoFlag(service, key)
+	}
+	return f, err
+}
+
+// RevertFlag restores an earlier definition. It returns the new change, and notes on what
+// it did to the kill switch and to server_only. Refusals: see the RPC.
+func (p *Plane) RevertFlag(ctx context.Context, actor string, req *donav1.RevertFlagRequest) (change *statev1.FlagChangeRecord, notes []string, err error) {
+	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil {
+		return nil, nil, err
+	}
+	err = p.Transact(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx, p *Plane) error {
+		f, err := loadFlagPast(tx, req.Service, req.Flag)
+		if err != nil {
+			return err
+		}
+		var set *donav1.SetFlagRequest
+		if set, notes, err = f.revert(req); err != nil {
+			return err
+		}
+		if err := checkUpdate(tx, f.current.Rule, set.Rule); err != nil {
+			return err
+		}
+		if err := p.writeFlags(tx, actor, "revert", set); err != nil {
+			return err
+		}
+		if f, err = loadFlagPast(tx, req.Service, req.Flag); err == nil {
+			change = f.changes[0]
+		}
+		return err
+	})
+	return change, notes, err
+}
+
+// revert builds the request that performs a revert.
+func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagRequest, notes []string, err error) {
+	name := flagrule.Describe(req.Flag)
+	if err := checkFlagVersion(req.Flag, req.ExpectedVersion, f.version); err != nil {
+		return nil, nil, err
+	}
+	if len(f.changes) == 0 {
+		return nil, nil, refusal.New(refusal.NotFound, "%s has no history, so there is no earlier definition", name)
+	}
+	if latest := f.changes[0].Number; req.ExpectedChange != 0 && req.ExpectedChange != latest {
+		return nil, nil, refusal.New(refusal.Precondition, "the latest change of %s is %d, not %d; read its history again", name, latest, req.ExpectedChange)
+	}
+	target, err := f.definition(name, req.To)
+	if err != nil {
+		return nil, nil, err
+	}
+	set = &donav1.SetFlagRequest{Rule: flaghistory.Join(target), Info: cmp.Or(target.Info, &donav1.FlagInfo{}), Reason: req.Reason}
+	if set.Rule == nil {
+		return nil, nil, refusal.New(refusal.NotFound, "the rules of that definition of %s were not kept; choose another change", name)
+	}
+	switch disabled := f.current.Rule.GetDisabled(); {
+	case disabled && !set.Rule.Disabled && !req.Enable:
+		set.Rule.Disabled, notes = true, append(notes, name+" stays disabled; enable it explicitly")
+	case disabled && !set.Rule.Disabled:
+		notes = append(notes, name+" is enabled again")
+	case !disabled && set.Rule.Disabled:
+		notes = append(notes, name+" is now disabled, as in the restored definition")
+	}
+	info := f.current.Info
+	if f.current.Rule == nil {
+		info = flaghistory.LatestInfo(f.changes)
+	}
+	switch {
+	case info.GetServerOnly() && !set.Info.ServerOnly:
+		set.Info.ServerOnly, notes = true, append(notes, name+" stays server-only; a revert never shows a flag to browsers")
+	case !info.GetServerOnly() && set.Info.ServerOnly:
+		notes = append(notes, name+" is now server-only, as in the restored definition")
+	}
+	if proto.Equal(f.current.Rule, set.Rule) && sameInfo(f.current.Info, set.Info) {
+		return nil, nil, refusal.New(refusal.Precondition, "nothing to revert: %s", cmp.Or(strings.Join(notes, "; "), name+" already has that definition"))
+	}
+	return set, notes, nil
+}
+
+// definition finds the definition after a change or, if to is nil, the previous one.
+func (f *flagPast) definition(name string, to *uint64) (*statev1.FlagDefinition, error) {
+	if latest := f.changes[0]; to == nil {
+		previous, now := latest.Before, flaghistory.Split(f.current.Rule, nil)
+		if !proto.Equal(now.GetScalars(), latest.After.GetScalars()) || !bytes.Equal(now.GetListsSha256(), latest.After.GetListsSha256()) {
+			previous = latest.After // the flag is corrupt, or a host without history changed it
+		}
+		if previous == nil {
+			return nil, refusal.New(refusal.NotFound, "change %d of %s has no earlier definition; choose another change, or delete it", latest.Number, name)
+		}
+		return previous, nil
+	}
+	var found *statev1.FlagDefinition
+	for _, c := range f.changes {
+		switch {
+		case c.Number == *to && c.Action == "delete":
+			return nil, refusal.New(refusal.NotFound, "change %d deleted %s; choose another change", *to, name)
+		case c.Number == *to:
+			found = cmp.Or(c.After, found)
+		case c.Number-1 == *to:
+			found = c.Before
+		}
+	}
+	if found == nil {
+		return nil, refusal.New(refusal.NotFound, "the history of %s has no definition after change %d", name, *to)
+	}
+	return found, nil
+}
+
+// DeleteFlagHistory deletes the changes of a flag or segment. Refusals: Invalid, NotFound.
+func (p *Plane) DeleteFlagHistory(ctx context.Context, actor string, req *donav1.DeleteFlagHistoryRequest) error {
+	if err := cmp.Or(checkFlagNames(req.Service, req.Flag), refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen))); err != nil {
+		return err
+	}
+	return p.store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
+		history, err := flaghistory.Open(tx, req.Service)
+		if err != nil {
+			return err
+		}
+		if history.Latest(req.Flag) == 0 {
+			return refusal.New(refusal.NotFound, "%s of service %s has no history", flagrule.Describe(req.Flag), req.Service)
+		}
+		if err := history.Delete(tx, req.Flag); err != nil {
+			return err
+		}
+		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "flag.history.delete", Actor: actor, Detail: map[string]string{"flag": req.Flag, "reason": req.Reason}})
+	})
+}
