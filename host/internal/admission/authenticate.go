@@ -89,9 +89,12 @@ func (g *Guard) Authenticate(r *http.Request) (c Client, err error) {
 	return c, err
 }
 
-// certificateCaller verifies the chain again, because a connection can outlive it.
+// certificateCaller verifies the chain, which the handshake does not do on this listener.
 func (g *Guard) certificateCaller(r *http.Request) (*authz.Caller, error) {
 	peer, err := g.conns.verify(r.TLS.PeerCertificates, time.Now())
+	if errors.Is(err, errUntrusted) {
+		return nil, ErrNoCredential
+	}
 	if err != nil {
 		return nil, err
 	}
