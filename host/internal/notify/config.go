@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -43,7 +44,7 @@ type Config struct {
 
 type receiver struct {
 	name     string
-	format   *format
+	format   string
 	template *template.Template // nil = the format's own body
 	headers  map[string]config.Secret
 	url, key config.Secret
@@ -85,7 +86,7 @@ func Load(file string) (c Config, err error) {
 
 func readReceiver(item strict.Value, file string) *receiver {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, IdleConnTimeout: maxBackoff}
-	r := &receiver{format: formatJSON, events: defaultTypes, client: &http.Client{
+	r := &receiver{format: "json", events: defaultTypes, client: &http.Client{
 		Transport: transport, Timeout: sendTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -95,8 +96,9 @@ func readReceiver(item strict.Value, file string) *receiver {
 	item.Fields(strict.Fields{
 		"name": func(v strict.Value) { v.String(&r.name, limits.Name) },
 		"format": func(v strict.Value) {
-			i := v.Enum("json", "slack", "form", "text")
-			knownFormat, r.format = i >= 0, []*format{formatJSON, formatSlack, formatForm, formatText}[max(0, i)]
+			names := slices.Sorted(maps.Keys(formats))
+			i := v.Enum(names...)
+			knownFormat, r.format = i >= 0, names[max(0, i)]
 		},
 		"template": func(v strict.Value) { templateValue = &v },
 		"headers":  func(v strict.Value) { r.headers = readHeaders(v, file) },
@@ -124,9 +126,9 @@ func readReceiver(item strict.Value, file string) *receiver {
 	case !knownFormat: // already reported
 	case templateValue != nil: // read last, because it depends on the format and the events
 		templateValue.String(new(string), r.setTemplate)
-	case r.format == formatForm || r.format == formatText:
+	case r.format == "form" || r.format == "text":
 		item.Refuse("requires a template for this format")
-	case r.format == formatJSON && !hasKey:
+	case r.format == "json" && !hasKey:
 		item.Refuse("requires signing_key, a template or format: slack")
 	}
 	return r

@@ -1,12 +1,16 @@
 package notify
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 const (
@@ -103,6 +107,26 @@ func rolloutEvent(t rollout.Transition) *event {
 	}
 	e.ID, e.Summary = fmt.Sprintf("%s-%d-%s", r.Id, r.Transitions, t.Event), e.Service+": "+e.Summary
 	return e
+}
+
+var pastTense = map[string]string{"create": "created", "update": "updated", "delete": "deleted", "revert": "reverted"}
+
+func flagEvent(id, name, actor string, edit service.FlagEdit) *event {
+	flag := &flagInfo{Key: cmp.Or(edit.After, edit.Before).GetFlag(), Action: edit.Action, Disabled: edit.After.GetDisabled(), SwitchedOff: switchesOff(edit)}
+	subject, change := "flag "+flag.Key, pastTense[edit.Action]
+	if segment, ok := strings.CutPrefix(flag.Key, flagrule.SegmentPrefix); ok {
+		subject = "segment " + segment
+	}
+	if flag.SwitchedOff {
+		change = "switched off"
+	} else if edit.Before.GetDisabled() && edit.After != nil && !flag.Disabled {
+		change = "switched on"
+	}
+	return &event{ID: id, Type: typeFlag, Service: name, Summary: name + ": " + subject + " was " + change, Reason: edit.Reason, Actor: actor, Flag: flag}
+}
+
+func switchesOff(edit service.FlagEdit) bool {
+	return edit.Before != nil && !edit.Before.Disabled && edit.After.GetDisabled()
 }
 
 // clip also replaces invalid UTF-8.

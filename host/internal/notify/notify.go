@@ -10,6 +10,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -21,11 +22,15 @@ import (
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-const keptEvents = 5000 // per queue
+const (
+	keptEvents    = 5000 // per queue
+	maxFlagEvents = 10   // per transaction, because an apply can change every flag
+)
 
 // A queue is the prefix of the keys of one event log. Activity has its own, so that it cannot
 // delay or displace a rollback or an alarm, and so that older hosts never read it.
@@ -104,6 +109,22 @@ func (n *Notifier) Run(ctx context.Context) error {
 func (n *Notifier) RolloutChanged(tx store.Tx, t rollout.Transition) error {
 	if e := rolloutEvent(t); e != nil {
 		return n.enqueue(tx, e)
+	}
+	return nil
+}
+
+// FlagsChanged queues the events of one transaction, kill switches first. It too reads no record.
+func (n *Notifier) FlagsChanged(tx store.Tx, name, actor string, edits []service.FlagEdit) error {
+	ordered := slices.DeleteFunc(slices.Clone(edits), func(edit service.FlagEdit) bool { return !switchesOff(edit) })
+	ordered = append(ordered, slices.DeleteFunc(slices.Clone(edits), switchesOff)...)
+	for i, edit := range ordered[:min(len(edits), maxFlagEvents)] {
+		e := flagEvent(rollout.NewID("f", tx.Now()), name, actor, edit)
+		if more := len(edits) - maxFlagEvents; more > 0 && i == maxFlagEvents-1 {
+			e.Flag.More, e.Summary = more, fmt.Sprintf("%s, and %d more changed", e.Summary, more)
+		}
+		if err := n.enqueue(tx, e); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
 	if err != nil {
 		return withoutURL(err)
 	}
-	req.Header.Set("Content-Type", r.format.contentType)
+	req.Header.Set("Content-Type", formats[r.format].contentType)
 	req.Header.Set("User-Agent", "dodona")
 	req.Header.Set(standardwebhooks.HeaderWebhookID, e.ID)
 	for name, secret := range r.headers {

@@ -11,18 +11,16 @@ import (
 	"text/template/parse"
 )
 
-// A format is the encoding of a request body.
-type format struct {
+// formats are the encodings of a request body.
+var formats = map[string]struct {
 	contentType string
 	escape      func(...any) string // encodes a value that a template prints
+}{
+	"json":  {"application/json", escapeJSON},
+	"slack": {"application/json", escapeJSON},
+	"form":  {"application/x-www-form-urlencoded", template.URLQueryEscaper},
+	"text":  {"text/plain; charset=utf-8", fmt.Sprint},
 }
-
-var (
-	formatJSON  = &format{"application/json", escapeJSON}
-	formatSlack = &format{"application/json", escapeJSON}
-	formatForm  = &format{"application/x-www-form-urlencoded", template.URLQueryEscaper}
-	formatText  = &format{"text/plain; charset=utf-8", fmt.Sprint}
-)
 
 // escapeJSON returns the content of a JSON string, without its quotes.
 func escapeJSON(values ...any) string {
@@ -39,7 +37,7 @@ func (r *receiver) body(e *event, payload []byte) ([]byte, error) {
 	switch {
 	case r.template != nil:
 		return r.render(*e)
-	case r.format == formatSlack:
+	case r.format == "slack":
 		return slackMessage(e)
 	}
 	return payload, nil
@@ -54,9 +52,9 @@ func (r *receiver) render(e event) ([]byte, error) {
 	case err != nil:
 	case len(body) == 0:
 		err = errors.New("the body is empty; use events to select events")
-	case r.format == formatForm:
+	case r.format == "form":
 		_, err = url.ParseQuery(string(body))
-	case r.format != formatText:
+	case r.format != "text":
 		if err = json.Unmarshal(body, new(any)); err != nil {
 			err = fmt.Errorf(`the body is not JSON (put text in quotes, as in "{{.Summary}}"): %w`, err)
 		}
@@ -70,7 +68,7 @@ func (r *receiver) setTemplate(text string) (err error) {
 	if r.template, err = template.New("body").Parse(text); err != nil {
 		return fmt.Errorf("is invalid: %w", err)
 	}
-	r.template.Funcs(template.FuncMap{"escape": r.format.escape}) // after parsing, so that authors cannot escape twice
+	r.template.Funcs(template.FuncMap{"escape": formats[r.format].escape}) // after parsing, so that authors cannot escape twice
 	for _, t := range r.template.Templates() {
 		escapeActions(t.Root)
 	}
