@@ -212,8 +212,8 @@ func (r *receiver) signer() (*standardwebhooks.Webhook, error) {
 
 func headerValue(secret config.Secret) (string, error) {
 	text, err := secret.Resolve()
-	if text = strings.TrimSpace(text); err == nil && (text == "" || !httpguts.ValidHeaderFieldValue(text)) {
-		return "", errors.New("expected one line of text without control characters")
+	if text = strings.TrimSpace(text); err == nil && (text == "" || !httpguts.ValidHeaderFieldValue(text) || strings.Contains(text, "\u00a0")) {
+		return "", errors.New("expected one line of text without control characters or no-break spaces")
 	}
 	return text, err
 }

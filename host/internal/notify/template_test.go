@@ -205,6 +205,7 @@ func TestInvalidTemplatesAndHeaders(t *testing.T) {
 		`template: 'a=5%', format: form`:                                   "invalid URL escape",
 		`format: text`:                                                     "requires a template",
 		`format: slack, headers: {A: "SECRET\r\nB: SECRET"}`:               "one line",
+		`format: slack, headers: {A: "Bearer\u00a0SECRET"}`:                "no-break spaces",
 		`format: slack, headers: {A: }`:                                    "headers.A",
 		`format: slack, headers: {A: {env: DONA_TEST_UNSET}}`:              "is not set",
 		`format: slack, headers: {"A B": SECRET}`:                          "not a valid header name",
