@@ -68,7 +68,7 @@ var kinds = func() map[string][]string {
 		"release.delete":     "id number artifact_id variant reason",
 		"service.apply":      "changed reason",
 		"service.delete":     "complete reason",
-		"apitoken.create":    "token_id name role services not_after_ms",
+		"apitoken.create":    "token_id name role services not_after_ms server_flags",
 		"apitoken.revoke":    "token_id name",
 		"deployment.start":   "id release_id strategy state reason",
 		"deployment.end":     "id release_id strategy state reason",
