@@ -18,19 +18,22 @@ import (
 // ID, which is empty for any other change. The journal is valid only if it was written
 // together with the current head, so a host that does not maintain it invalidates it.
 const (
-	largeService = 32 // endpoints; a smaller service is cheaper to reread
+	largeService = 32        // endpoints; a smaller service is cheaper to reread
+	largeBytes   = 256 << 10 // of its snapshot, such as one with a long list of IDs
 	maxJournal   = 4 << 10
 )
 
+func isLarge(endpoints, bytes int) bool { return endpoints >= largeService || bytes >= largeBytes }
+
 func journalKey(service string) string { return "svc/" + service + "/journal" }
 
-// appendJournal records a change that replaces the given head version and leaves the
-// service with so many endpoints.
-func appendJournal(tx store.Tx, service string, replaced uint64, endpoints int, c change) error {
+// journalChange records a change that replaces the given head version and leaves the
+// service with so many endpoints and bytes.
+func journalChange(tx store.Tx, service string, replaced uint64, endpoints, bytes int, c change) error {
 	switch {
-	case !c.recount && max(endpoints, endpoints-c.endpoints) < largeService:
+	case !c.recount && !isLarge(endpoints, bytes) && !isLarge(endpoints-c.endpoints, bytes-c.bytes):
 		return nil
-	case c.recount || endpoints < largeService || c.endpoints != 0 && c.endpoint == "":
+	case c.recount || !isLarge(endpoints, bytes) || c.endpoints != 0 && c.endpoint == "":
 		return tx.Delete(journalKey(service))
 	}
 	entries, err := readJournal(tx, service, replaced)
@@ -94,4 +97,10 @@ func changesSince(tx store.ReadTx, service string, since, head uint64) (changeSe
 	slices.Sort(set.endpoints)
 	set.endpoints = slices.Compact(set.endpoints)
 	return set, err
+}
+
+// appendJournal is journalChange for a caller that does not know the snapshot's size.
+func appendJournal(tx store.Tx, service string, replaced uint64, endpoints int, c change) error {
+	c.bytes = 0
+	return journalChange(tx, service, replaced, endpoints, 0, c)
 }
