@@ -445,9 +445,9 @@ func TestBytesThatDoNotParse(t *testing.T) {
 func TestSizes(t *testing.T) {
 	e := newEdge(t)
 	big := strings.Repeat("x", 300<<10)
-	_, err := e.client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.Flag = big }))
+	_, err := e.client.SetWeights(ctx(t), &donav1.SetWeightsRequest{Service: big})
 	refused(t, "over the method's size", err, codes.ResourceExhausted, "")
-	_, err = e.client.SetFlag(ctx(t), flagRule(func(r *donav1.FlagRule) { r.Flag = big }), grpc.UseCompressor("gzip"))
+	_, err = e.client.SetWeights(ctx(t), &donav1.SetWeightsRequest{Service: big}, grpc.UseCompressor("gzip"))
 	refused(t, "over the method's size, compressed", err, codes.ResourceExhausted, "")
 	_, err = e.client.ReportStats(ctx(t), &donav1.StatsBatch{ReporterId: strings.Repeat("x", 5<<20)})
 	refused(t, "over every size", err, codes.ResourceExhausted, "")

@@ -169,7 +169,7 @@ func TestWireSizes(t *testing.T) {
 		m      proto.Message
 		most   int
 	}{
-		{donav1.ControlPlane_SetFlag_FullMethodName, flagRule(func(*donav1.FlagRule) {}), 256 << 10},
+		{donav1.ControlPlane_SetFlag_FullMethodName, flagRule(func(*donav1.FlagRule) {}), 4 << 20},
 		{donav1.ControlPlane_GetStatus_FullMethodName, &donav1.GetStatusRequest{Service: "web"}, 256 << 10},
 		{donav1.ControlPlane_ReportStats_FullMethodName, &donav1.StatsBatch{}, 4 << 20},
 	} {

@@ -94,14 +94,11 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, uses 
 			byFlag[s.flag] = append(byFlag[s.flag], s)
 		}
 	}
-	for _, flag := range slices.Sorted(maps.Keys(uses)) {
-		rec, err := tx.Get(flagKey(service, flag))
-		if err != nil {
-			return err
-		}
-		if !rec.Exists() {
-			continue
-		}
+	flags, err := existingFlags(tx, service, slices.Sorted(maps.Keys(uses)))
+	if err != nil {
+		return err
+	}
+	for _, flag := range flags {
 		key := exposureKey(service, flag)
 		var w statev1.ExposureWindow
 		if _, err := loadDerived(tx, key, &w); err != nil {
@@ -128,6 +125,30 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, uses 
 		}
 	}
 	return nil
+}
+
+// existingFlags filters flags. It reads a flag's own record, which can be large, only if
+// the flag has no exposure record yet.
+func existingFlags(tx store.ReadTx, service string, flags []string) (existing []string, err error) {
+	for _, key := range []func(service, flag string) string{exposureKey, flagKey} {
+		var keys, missing []string
+		for _, flag := range flags {
+			keys = append(keys, key(service, flag))
+		}
+		records, err := tx.GetMany(keys...)
+		if err != nil {
+			return nil, err
+		}
+		for i, rec := range records {
+			if rec.Exists() {
+				existing = append(existing, flags[i])
+			} else {
+				missing = append(missing, flags[i])
+			}
+		}
+		flags = missing
+	}
+	return existing, nil
 }
 
 func recentTypeErrors(w *statev1.ExposureWindow, wall time.Time) uint64 {

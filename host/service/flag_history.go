@@ -119,7 +119,7 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	}
 	switch disabled := f.current.Rule.GetDisabled(); {
 	case disabled && !set.Rule.Disabled && !req.Enable:
-		set.Rule.Disabled, notes = true, append(notes, name+" stays disabled; enable it explicitly")
+		set.Rule.Disabled, notes = true, append(notes, name+" stays disabled; to enable it, use its switch or dona flag set --disabled=false")
 	case disabled && !set.Rule.Disabled:
 		notes = append(notes, name+" is enabled again")
 	case !disabled && set.Rule.Disabled:

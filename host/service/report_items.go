@@ -44,14 +44,17 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 	byService := map[string]*serviceItems{}
 	var s *serviceItems
 	earliest, latest := wall.Add(-limits.ReportBehind).UnixMilli(), wall.Add(limits.ReportAhead).UnixMilli()
-	// accept points s at the item's service and reports whether to keep the item.
-	accept := func(service string, unixMS int64, valid, audited bool) bool {
+	selectService := func(service string) {
 		if s == nil || s.service != service {
 			if s = byService[service]; s == nil {
 				s = &serviceItems{service: service}
 				byService[service], all = s, append(all, s)
 			}
 		}
+	}
+	// accept points s at the item's service and reports whether to keep the item.
+	accept := func(service string, unixMS int64, valid, audited bool) bool {
+		selectService(service)
 		s.total++
 		if unixMS < earliest || unixMS > latest {
 			s.offTime++
@@ -89,8 +92,9 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 			s.exposures = appendItem(s.exposures, b.Exposures, i)
 		}
 	}
-	for _, u := range b.FlagUses {
-		if accept(u.GetService(), latest, limits.Name(u.GetFlag()) == nil, false) {
+	for _, u := range b.FlagUses { // never counted as dropped
+		if checkFlagNames(u.GetService(), u.GetFlag()) == nil {
+			selectService(u.Service)
 			s.uses = append(s.uses, u)
 		}
 	}

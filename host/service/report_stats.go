@@ -91,7 +91,7 @@ func (r *Reports) statsKeys(service string, s *mergedStats) (keys []string) {
 		}
 	}
 	for flag := range s.uses {
-		keys = append(keys, flagKey(service, flag), exposureKey(service, flag))
+		keys = append(keys, exposureKey(service, flag))
 	}
 	if len(s.zones) > 0 {
 		keys = append(keys, zonesKey(service))

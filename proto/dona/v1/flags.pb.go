@@ -127,7 +127,7 @@ type FlagDetail struct {
 	Definition          string `protobuf:"bytes,4,opt,name=definition,proto3" json:"definition,omitempty"`
 	DefinitionJson      string `protobuf:"bytes,5,opt,name=definition_json,json=definitionJson,proto3" json:"definition_json,omitempty"`      // the same, as JSON; empty instead of the comment
 	ChangedUnixMs       int64  `protobuf:"varint,6,opt,name=changed_unix_ms,json=changedUnixMs,proto3" json:"changed_unix_ms,omitempty"`      // 0 = unknown
-	LastUsedUnixMs      int64  `protobuf:"varint,7,opt,name=last_used_unix_ms,json=lastUsedUnixMs,proto3" json:"last_used_unix_ms,omitempty"` // to about a minute; 0 = no use has been reported, as for every segment
+	LastUsedUnixMs      int64  `protobuf:"varint,7,opt,name=last_used_unix_ms,json=lastUsedUnixMs,proto3" json:"last_used_unix_ms,omitempty"` // to about a minute; 0 = no use has been reported
 	TypeErrors          uint64 `protobuf:"varint,8,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`                 // evaluations with an attribute that a rule could not use, since the last 24 h without one
 	LastTypeErrorUnixMs int64  `protobuf:"varint,9,opt,name=last_type_error_unix_ms,json=lastTypeErrorUnixMs,proto3" json:"last_type_error_unix_ms,omitempty"`
 	unknownFields       protoimpl.UnknownFields

@@ -113,6 +113,9 @@ func flagListCommand(a *cliapp.App) *cobra.Command {
 				return err
 			}
 			config := reply.GetConfig()
+			for _, f := range config.GetFlags() {
+				warnAboutDefinition(a, f)
+			}
 			only := &donav1.StatusReply{
 				Config:    &donav1.ConfigSnapshot{Service: config.GetService(), Version: config.GetVersion(), Flags: config.GetFlags()},
 				Exposures: reply.GetExposures(),

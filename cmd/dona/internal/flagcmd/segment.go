@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/idlist"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -37,7 +38,7 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 			}
 			var rules []*donav1.TargetingRule
 			for _, text := range match {
-				conditions, err := flagrule.ParseConditions(text)
+				conditions, err := idlist.Parse(a, text, flagrule.ParseConditions)
 				if err != nil {
 					return cliapp.Usagef("--match %s: %v", limits.Quote(text), err)
 				}

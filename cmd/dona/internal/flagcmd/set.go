@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/idlist"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
@@ -29,6 +30,7 @@ type flagOptions struct {
 const conditionHelp = `Join conditions with "and". Each may start with "not":
 
   ATTRIBUTE OPERATOR VALUE,...   the attributes @unit and @now are built in
+  ATTRIBUTE in_file PATH         one value per line, up to 100,000; also not_in_file
   10% [by ATTRIBUTE]             a stable percentage of units
   segment(NAME)                  see dona segment
   flag(NAME) [in VALUE,...]      another flag is true, or serves one of the values
@@ -36,7 +38,7 @@ const conditionHelp = `Join conditions with "and". Each may start with "not":
 Operators: in (=), not_in (!=), starts_with, ends_with, contains, matches (append /i
 to ignore case), exists, cidr, before, after, num_eq, num_lt (<), num_le, num_gt,
 num_ge, semver_eq, semver_lt, semver_le, semver_gt, semver_ge. Put values that contain
-a comma, a space or "->" in double quotes.`
+a comma, a space, a semicolon, a bracket or "->" in double quotes.`
 
 func flagSetCommand(a *cliapp.App) *cobra.Command {
 	var o flagOptions
@@ -57,7 +59,7 @@ all existing rules. ` + conditionHelp,
 		Args: cliapp.Args("SERVICE", "FLAG"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.changed = cmd.Flags().Changed
-			if err := o.parse(); err != nil {
+			if err := o.parse(a); err != nil {
 				return err
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
@@ -88,7 +90,7 @@ all existing rules. ` + conditionHelp,
 }
 
 // parse validates the options that do not depend on the stored flag.
-func (o *flagOptions) parse() (err error) {
+func (o *flagOptions) parse(a *cliapp.App) (err error) {
 	if o.points, err = cliapp.ParseBasisPoints(o.percent); err != nil {
 		return cliapp.Usagef("--percent %v", err)
 	}
@@ -109,14 +111,14 @@ func (o *flagOptions) parse() (err error) {
 		return cliapp.Usagef("--value and --variant are mutually exclusive")
 	}
 	for _, text := range o.match {
-		rule, err := flagrule.Parse(text)
+		rule, err := idlist.Parse(a, text, flagrule.Parse)
 		if err != nil {
 			return cliapp.Usagef("--match %s: %v", limits.Quote(text), err)
 		}
 		o.targeting = append(o.targeting, rule)
 	}
 	for _, text := range o.require {
-		conditions, err := flagrule.ParseConditions(text)
+		conditions, err := idlist.Parse(a, text, flagrule.ParseConditions)
 		if err != nil {
 			return cliapp.Usagef("--require %s: %v", limits.Quote(text), err)
 		}
