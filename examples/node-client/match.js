@@ -25,18 +25,26 @@ function number(value) {
   return typeof value === 'number' && Number.isFinite(value) ? value : undefined;
 }
 
-// Versions, of semver.org 2.0.0. One v before is allowed.
-const VERSION = /^v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+[0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*)?$/;
+// Versions, of semver.org 2.0.0. One v before is allowed. An attribute has one to four
+// numbers, and the value of a rule three or four.
+const VERSION = /^v?((?:0|[1-9]\d*)(?:\.(?:0|[1-9]\d*)){0,3})(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+[0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*)?$/;
 
 function version(value) {
   const found = typeof value === 'string' && VERSION.exec(value);
   if (!found) return undefined;
-  const ids = found[4] === undefined ? [] : found[4].split('.').map((s) => (/^\d+$/.test(s) ? BigInt(s) : s));
-  return { core: found.slice(1, 4).map(BigInt), ids };
+  const ids = found[2] === undefined ? [] : found[2].split('.').map((s) => (/^\d+$/.test(s) ? BigInt(s) : s));
+  const core = found[1].split('.').map(BigInt);
+  if (core.length === 1 && ids.length > 0) return undefined; // more likely a date
+  return { core: [...core, 0n, 0n, 0n], numbers: core.length, ids };
+}
+
+function ruleVersion(value) {
+  const v = version(value);
+  return v && v.numbers >= 3 ? v : undefined;
 }
 
 function before(a, b) {
-  for (let i = 0; i < 3; i++) if (a.core[i] !== b.core[i]) return a.core[i] < b.core[i];
+  for (let i = 0; i < 4; i++) if (a.core[i] !== b.core[i]) return a.core[i] < b.core[i];
   if (a.ids.length === 0 || b.ids.length === 0) return a.ids.length > 0 && b.ids.length === 0;
   for (let i = 0; ; i++) {
     const x = a.ids[i], y = b.ids[i];
@@ -88,8 +96,8 @@ const operators = {
   [NUM_LE]: [number, number, (a, v) => a <= v],
   [NUM_GT]: [number, number, (a, v) => a > v],
   [NUM_GE]: [number, number, (a, v) => a >= v],
-  [SEMVER_LT]: [version, version, before],
-  [SEMVER_GE]: [version, version, (a, v) => !before(a, v)],
+  [SEMVER_LT]: [version, ruleVersion, before],
+  [SEMVER_GE]: [version, ruleVersion, (a, v) => !before(a, v)],
   [CIDR]: [address, prefix, within],
   [MATCHES]: [text, (v) => (v === '' ? undefined : re2.compile(v)), (a, found) => found(a)],
 };
@@ -108,7 +116,7 @@ function prepare({ attribute, operator, values, variant }) {
   if (operator === UNSPECIFIED || operator === IN || operator === NOT_IN) {
     // A boolean or number is compared with the values that spell one.
     const numbers = values.map(number).filter((n) => n !== undefined);
-    const booleans = values.filter((v) => v === 'true' || v === 'false');
+    const booleans = values.map((v) => v.toLowerCase()).filter((v) => v === 'true' || v === 'false');
     const listed = (value) => {
       if (typeof value === 'string') return values.includes(value);
       if (typeof value === 'boolean') return booleans.length > 0 ? booleans.includes(String(value)) : WRONG_TYPE;

@@ -74,6 +74,9 @@ func Float(name string, value float64) Attribute { return decide.Float(name, val
 // Bool returns a boolean attribute.
 func Bool(name string, value bool) Attribute { return decide.Bool(name, value) }
 
+// Any returns an attribute for a scalar, a slice, a map or decoded JSON; see [decide.Any].
+func Any(name string, value any) Attribute { return decide.Any(name, value) }
+
 // ErrNoData means that the service has no snapshot yet, from a host or from the disk cache.
 var ErrNoData = errors.New("no data")
 

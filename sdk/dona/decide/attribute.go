@@ -1,13 +1,22 @@
 package decide
 
+import (
+	"reflect"
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/match"
+)
+
 // Attribute is a named request value for targeting rules. Create it with [String], [Int],
-// [Float] or [Bool]. The zero value matches nothing.
+// [Float], [Bool] or [Any]. The zero value matches nothing.
 type Attribute struct {
 	name   string
 	kind   attributeKind
 	text   string
 	number int64
 	real   float64
+	items  *reflect.Value // of a list or an object; a pointer keeps Attribute comparable
 }
 
 type attributeKind uint8
@@ -18,6 +27,10 @@ const (
 	attributeInt
 	attributeFloat
 	attributeBool
+	attributeBigInt // text has the digits
+	attributeList
+	attributeObject
+	attributeUnusable
 )
 
 // String returns a string attribute. IN and NOT_IN compare it byte for byte.
@@ -47,11 +60,46 @@ func Bool(name string, value bool) Attribute {
 // Name returns the attribute's name.
 func (a Attribute) Name() string { return a.name }
 
+func (a *Attribute) structured() bool { return a.kind >= attributeList }
+
+// find returns the attribute with a name, which may lead into an object, or nil.
 func find(attributes []Attribute, name string) *Attribute {
+	structured := false
 	for i := range attributes {
-		if a := &attributes[i]; a.name == name && a.kind != attributeNone {
+		a := &attributes[i]
+		if a.name == name && a.kind != attributeNone {
 			return a
 		}
+		structured = structured || a.structured()
 	}
-	return nil
+	if !structured {
+		return nil
+	}
+	return findNested(name, func(key string) Attribute {
+		if i := slices.IndexFunc(attributes, func(a Attribute) bool { return a.name == key && a.kind != attributeNone }); i >= 0 {
+			return attributes[i]
+		}
+		return Attribute{}
+	})
+}
+
+func (a *Attribute) test(m *match.Matcher) match.Verdict {
+	switch a.kind {
+	case attributeString:
+		return m.Text(a.text)
+	case attributeInt:
+		return m.Int(a.number)
+	case attributeFloat:
+		return m.Float(a.real)
+	case attributeBool:
+		return m.Bool(a.number != 0)
+	case attributeBigInt:
+		return m.BigInt(a.text)
+	case attributeList:
+		return testList(*a.items, m)
+	}
+	if a.kind == attributeObject && m.Operator() == donav1.Condition_OPERATOR_EXISTS {
+		return match.Matched
+	}
+	return match.WrongType
 }

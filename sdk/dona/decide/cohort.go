@@ -5,6 +5,7 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
+	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
 // unleashVariantSeed is the seed with which Unleash assigns variants.
@@ -19,50 +20,55 @@ type bucketing struct {
 	size      uint32 // number of positions
 }
 
-// includes reports whether a request is in the cohort of the positions below limit.
-func (b *bucketing) includes(e *evaluation, limit uint32) bool {
+// includes tests whether a request is in the cohort of the positions below limit.
+func (b *bucketing) includes(e *evaluation, limit uint32) match.Verdict {
 	if limit == b.size && b.attribute == "" { // 100% requires no unit
-		return true
+		return match.Matched
 	}
-	position, ok := b.position(e)
-	return ok && position < limit
+	position, v := b.position(e)
+	if v != match.Matched {
+		return v
+	}
+	return verdictOf(position < limit)
 }
 
-// position returns a number below b.size. ok is false if the request has nothing to hash.
-func (b *bucketing) position(e *evaluation) (position uint32, ok bool) {
+// position returns a number below b.size. The verdict is Missed if the request has nothing to
+// hash, and WrongType if the attribute cannot be hashed.
+func (b *bucketing) position(e *evaluation) (position uint32, v match.Verdict) {
 	if b.attribute == "" {
 		if b.unleash {
 			return b.positionOf(e.req.Unit)
 		}
-		return e.unit.Bucket(b.salt) * b.size / bucket.Buckets, e.req.Unit != ""
+		return e.unit.Bucket(b.salt) * b.size / bucket.Buckets, verdictOf(e.req.Unit != "")
 	}
 	a := find(e.req.Attributes, b.attribute)
 	if a == nil {
-		return 0, false
+		return 0, match.Missed
 	}
 	n, integer := a.number, a.kind == attributeInt
-	switch a.kind {
-	case attributeString:
-		return b.positionOf(a.text)
-	case attributeFloat:
+	if a.kind == attributeFloat {
 		n, integer = exactInt(a.real)
 	}
-	if !integer {
-		countUp(&e.typeErrors)
-		return 0, false
+	if v = match.WrongType; integer {
+		var digits [20]byte
+		position, v = b.positionOf(string(strconv.AppendInt(digits[:0], n, 10)))
+	} else if a.kind == attributeString || a.kind == attributeBigInt {
+		position, v = b.positionOf(a.text)
 	}
-	var digits [20]byte
-	return b.positionOf(string(strconv.AppendInt(digits[:0], n, 10)))
+	if v == match.WrongType {
+		e.typeError(b.attribute)
+	}
+	return position, v
 }
 
-func (b *bucketing) positionOf(id string) (uint32, bool) {
+func (b *bucketing) positionOf(id string) (uint32, match.Verdict) {
 	unit, err := bucket.Parse(id)
-	if err != nil || id == "" {
-		return 0, false
+	if err != nil {
+		return 0, match.WrongType
 	}
 	if !b.unleash {
-		return unit.Bucket(b.salt) * b.size / bucket.Buckets, true
+		return unit.Bucket(b.salt) * b.size / bucket.Buckets, verdictOf(id != "")
 	}
 	var buffer [maxSalt + 1 + bucket.MaxUnit]byte
-	return hash.Murmur3(b.seed, append(append(append(buffer[:0], b.salt...), ':'), id...)) % b.size, true
+	return hash.Murmur3(b.seed, append(append(append(buffer[:0], b.salt...), ':'), id...)) % b.size, verdictOf(id != "")
 }

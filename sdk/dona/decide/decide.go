@@ -90,7 +90,7 @@ type Result struct {
 	// Missed has a bit for each of the first 64 flags that was evaluated and did
 	// not take the request: out of the cohort and no targeting rule hit.
 	Missed uint64
-	// TypeErrors counts attributes that had another type than a rule asks for.
+	// TypeErrors counts the conditions that could not use an attribute.
 	TypeErrors uint16
 }
 
@@ -127,6 +127,9 @@ func (p *Program) decide(req *Request, res *Result, trace *Trace) {
 
 	row := p.keys.Row(unit)
 	variant := p.byFlags(req, &row, v, res, trace)
+	if p.uses != nil && trace == nil {
+		p.recordDecision(res.Flag)
+	}
 	var from *pool
 	if variant >= 0 {
 		from = v.pools[variant]
@@ -199,7 +202,12 @@ func (p *Program) byFlag(i int, req *Request, facts *[maxFacts]fact, row *bucket
 		}
 		return -1
 	}
-	hit := p.evaluate(f, req, facts, row, &res.TypeErrors)
+	e := evaluation{req: req, unit: row.Unit(), typeErrors: res.TypeErrors, explaining: trace != nil}
+	hit := p.evaluate(f, &e, facts, row)
+	if e.typeErrors != res.TypeErrors {
+		p.recordUse(f, &e, res.TypeErrors)
+		res.TypeErrors = e.typeErrors
+	}
 	switch {
 	case hit.kind == KindNone:
 		if i < 64 {

@@ -29,11 +29,11 @@ type FlagResult struct {
 // EvaluateFlag evaluates one flag by the code of decisions. The error is ErrNoFlag or
 // bucket.ErrUnit. Safe for concurrent use.
 func (p *Program) EvaluateFlag(key string, req *Request) (res FlagResult, err error) {
-	err = p.evaluateInto(key, req, &res) // inlining this wrapper saves a copy of res
+	err = p.evaluateInto(key, req, &res, false) // inlining this wrapper saves a copy of res
 	return
 }
 
-func (p *Program) evaluateInto(key string, req *Request, res *FlagResult) error {
+func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explaining bool) error {
 	res.Index, res.Endpoint = -1, -1
 	unit, err := bucket.Parse(req.Unit)
 	if err != nil {
@@ -44,7 +44,7 @@ func (p *Program) evaluateInto(key string, req *Request, res *FlagResult) error 
 		return ErrNoFlag
 	}
 	res.Index = i
-	e := evaluation{req: req, unit: unit}
+	e := evaluation{req: req, unit: unit, explaining: explaining}
 	switch f := &p.flags[i]; {
 	case f.off == offBroken:
 		res.Reason, res.Why, res.Broken = donav1.Reason_REASON_ERROR, f.why, true
@@ -56,6 +56,7 @@ func (p *Program) evaluateInto(key string, req *Request, res *FlagResult) error 
 		p.evaluateRouting(f, &e, res)
 	}
 	res.TypeErrors = e.typeErrors
+	p.recordUse(&p.flags[i], &e, 0)
 	return nil
 }
 
@@ -95,7 +96,7 @@ func (p *Program) selectVariant(f *flag, e *evaluation) hit {
 	var facts [maxFacts]fact
 	p.facts(e.req.Attributes, &facts)
 	row := p.keys.Row(e.unit)
-	return p.evaluate(f, e.req, &facts, &row, &e.typeErrors)
+	return p.evaluate(f, e, &facts, &row)
 }
 
 // servingPool returns the eligible endpoints of a selected variant, or nil.

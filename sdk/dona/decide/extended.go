@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -65,27 +66,65 @@ type evaluation struct {
 	req        *Request
 	unit       bucket.Unit
 	typeErrors uint16
+	explaining bool
+	unusable   string // the attribute of the last type error
+
+	// skipped is what the rules that type errors skipped would have selected: an outcome, or
+	// a variant in a basic flag. Only testFlag resets and reads it.
+	skipped int32
+}
+
+// Values of evaluation.skipped.
+const (
+	skippedNone    = -2
+	skippedSeveral = -3
+)
+
+func (e *evaluation) typeError(attribute string) {
+	e.unusable = attribute
+	if e.typeErrors < math.MaxUint16 {
+		e.typeErrors++
+	}
+}
+
+func (e *evaluation) skip(selected int32) {
+	if e.skipped != skippedNone && e.skipped != selected {
+		selected = skippedSeveral
+	}
+	e.skipped = selected
 }
 
 // selectOutcome applies the prerequisites, the rules and the percentage of an enabled flag.
 func (p *Program) selectOutcome(f *flag, e *evaluation) hit {
 	x := f.extended
-	if len(x.prerequisites) > 0 && p.testAll(x.prerequisites, e) != match.Matched {
-		return hit{}
+	if len(x.prerequisites) > 0 {
+		if v := p.testAll(x.prerequisites, e); v != match.Matched {
+			if v == match.WrongType {
+				e.skip(skippedSeveral)
+			}
+			return hit{}
+		}
 	}
 	for i := range x.rules {
 		r := &x.rules[i]
-		if p.testAll(r.conditions, e) != match.Matched {
-			continue
-		}
-		if len(r.shares) == 1 {
-			return x.hit(KindFlagTargeting, i, r.shares[0].outcome)
-		}
-		position, ok := r.bucketing.position(e)
-		for _, s := range r.shares {
-			if ok && position < s.end {
-				return x.hit(KindFlagRollout, i, s.outcome)
+		v := p.testAll(r.conditions, e)
+		switch {
+		case v == match.Missed:
+		case len(r.shares) > 1:
+			position, hashed := r.bucketing.position(e)
+			if v == match.WrongType || hashed == match.WrongType {
+				e.skip(skippedSeveral)
+				continue
 			}
+			for _, s := range r.shares {
+				if hashed == match.Matched && position < s.end {
+					return x.hit(KindFlagRollout, i, s.outcome)
+				}
+			}
+		case v == match.Matched:
+			return x.hit(KindFlagTargeting, i, r.shares[0].outcome)
+		default:
+			e.skip(r.shares[0].outcome)
 		}
 	}
 	if f.limit >= bucket.Buckets || f.limit > 0 && e.req.Unit != "" && e.unit.Bucket(f.key) < f.limit {
@@ -118,7 +157,7 @@ func (p *Program) test(c *condition, e *evaluation) (v match.Verdict) {
 	case subjectAttribute, subjectNow:
 		if a := find(e.req.Attributes, c.name); a != nil {
 			if v = a.test(c.matcher); v == match.WrongType {
-				countUp(&e.typeErrors)
+				e.typeError(c.name)
 			}
 		} else if c.subject == subjectNow {
 			v = c.matcher.Time(time.Now())
@@ -128,11 +167,15 @@ func (p *Program) test(c *condition, e *evaluation) (v match.Verdict) {
 			v = c.matcher.Literal(e.req.Unit)
 		}
 	case subjectCohort:
-		v = verdictOf(c.bucketing.includes(e, c.limit))
-	case subjectSegment:
-		v = p.testSegment(c.target.extended, e)
-	case subjectFlag:
-		v = verdictOf(slices.Contains(c.source.Values, p.served(c.target, e)))
+		v = c.bucketing.includes(e, c.limit)
+	case subjectSegment, subjectFlag:
+		before := e.typeErrors
+		if c.subject == subjectSegment {
+			v = p.testSegment(c.target.extended, e)
+		} else {
+			v, _ = p.testFlag(c, e)
+		}
+		p.recordUse(c.target, e, before)
 	}
 	if c.negate && v != match.WrongType {
 		return verdictOf(v == match.Missed)
@@ -152,18 +195,30 @@ func (p *Program) testSegment(segment *extended, e *evaluation) (v match.Verdict
 	return v
 }
 
-// served returns the variant that EvaluateFlag would, so that disabling a flag or
-// quarantining its variant also switches off the flags that require it.
-func (p *Program) served(f *flag, e *evaluation) string {
-	var res FlagResult
-	if f.routes() {
-		if h := p.selectVariant(f, e); h.kind != KindNone && p.servingPool(h, e.req) != nil {
-			return p.variants[h.variant].name
+// testFlag tests the variant that EvaluateFlag would return, so that disabling a flag or
+// quarantining its variant also switches off the flags that require it. If a type error
+// skipped a rule that selects another variant, the verdict is WrongType.
+func (p *Program) testFlag(c *condition, e *evaluation) (v match.Verdict, variant string) {
+	f, outer := c.target, e.skipped
+	e.skipped = skippedNone
+	selected := int32(skippedNone)
+	if !f.routes() {
+		res := FlagResult{ValueIndex: skippedNone}
+		p.evaluateValue(f, e, &res)
+		variant, selected = res.Variant, res.ValueIndex
+	} else if h := p.selectVariant(f, e); h.kind != KindNone {
+		if selected = h.variant; f.extended != nil {
+			selected = h.outcome
 		}
-		return ""
+		if p.servingPool(h, e.req) != nil {
+			variant = p.variants[h.variant].name
+		}
 	}
-	p.evaluateValue(f, e, &res)
-	return res.Variant
+	if v = match.WrongType; e.skipped == skippedNone || e.skipped == selected {
+		v = verdictOf(slices.Contains(c.source.Values, variant))
+	}
+	e.skipped = outer
+	return v, variant
 }
 
 func verdictOf(matched bool) match.Verdict {

@@ -2,6 +2,7 @@ package decide
 
 import (
 	"fmt"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
@@ -15,6 +16,7 @@ type flag struct {
 	limit    uint32 // first bucket outside the cohort
 	variant  int32  // of the rollout; -1 = a variant that no endpoint has
 	slot     int32  // of the key among those prepared; -1 = hashed when asked for
+	index    int32  // in Program.flags
 	off      off
 	kind     donav1.FlagType
 	extended *extended // replaces rules
@@ -42,8 +44,8 @@ type rule struct {
 	operator donav1.TargetingRule_Operator
 	values   []uint32
 	set      map[uint32]struct{} // instead of values when there are many
-	matcher  *match.Matcher      // of the operators that are more than a look-up
-	scalars  *match.Matcher      // of the others, for booleans and numbers
+	matcher  *match.Matcher
+	tabled   bool // values decides for a string, without the matcher
 	variant  int32
 
 	attribute string
@@ -107,6 +109,8 @@ func (p *Program) facts(attributes []Attribute, into *[maxFacts]fact) {
 		for slot, name := range p.names {
 			if name == a.name && into[slot].kind == attributeNone {
 				into[slot] = p.fact(a)
+			} else if a.structured() && into[slot].kind == attributeNone && strings.HasPrefix(name, a.name) {
+				into[slot] = p.fact(find(attributes, name))
 			}
 		}
 	}
@@ -125,13 +129,11 @@ type hit struct {
 }
 
 // evaluate gives the first targeting rule that matches, else the rollout.
-func (p *Program) evaluate(f *flag, req *Request, facts *[maxFacts]fact, row *bucket.Row, typeErrors *uint16) hit {
+func (p *Program) evaluate(f *flag, e *evaluation, facts *[maxFacts]fact, row *bucket.Row) hit {
 	if f.extended != nil {
-		e := evaluation{req, row.Unit(), *typeErrors}
-		h := p.selectOutcome(f, &e)
-		*typeErrors = e.typeErrors
-		return h
+		return p.selectOutcome(f, e)
 	}
+	req := e.req
 	for i := range f.rules {
 		r := &f.rules[i]
 		var seen fact
@@ -141,10 +143,14 @@ func (p *Program) evaluate(f *flag, req *Request, facts *[maxFacts]fact, row *bu
 			seen = p.fact(find(req.Attributes, r.attribute))
 		}
 		var matched bool
-		if r.matcher == nil && seen.kind == attributeString {
+		if r.tabled && seen.kind == attributeString {
 			matched = r.matches(seen.value)
 		} else if seen.kind != attributeNone {
-			matched = r.judges(find(req.Attributes, r.attribute), typeErrors)
+			v := find(req.Attributes, r.attribute).test(r.matcher)
+			if matched = v == match.Matched; v == match.WrongType {
+				e.typeError(r.attribute)
+				e.skip(r.variant)
+			}
 		}
 		if matched {
 			return hit{kind: KindFlagTargeting, variant: r.variant, rule: int32(i)}
@@ -185,43 +191,9 @@ func (c *compiler) keys() {
 	p.keys = bucket.NewTable(keys)
 }
 
-// matches applies a rule without a matcher to the number of a string.
+// matches applies a tabled rule to the number of a string.
 func (r *rule) matches(value uint32) bool {
 	return r.operator == donav1.TargetingRule_OPERATOR_EXISTS || r.has(value) == (r.operator == donav1.TargetingRule_OPERATOR_IN)
-}
-
-// judges applies a rule to an attribute that the tables do not cover, and counts a type error.
-func (r *rule) judges(a *Attribute, typeErrors *uint16) bool {
-	verdict := r.verdict(a)
-	if verdict == match.WrongType {
-		countUp(typeErrors)
-	}
-	return verdict == match.Matched
-}
-
-func (r *rule) verdict(a *Attribute) match.Verdict {
-	if r.matcher == nil {
-		return a.test(r.scalars)
-	}
-	return a.test(r.matcher)
-}
-
-func (a *Attribute) test(m *match.Matcher) match.Verdict {
-	switch a.kind {
-	case attributeString:
-		return m.Text(a.text)
-	case attributeInt:
-		return m.Int(a.number)
-	case attributeFloat:
-		return m.Float(a.real)
-	}
-	return m.Bool(a.number != 0)
-}
-
-func countUp(n *uint16) {
-	if *n < 1<<16-1 {
-		*n++
-	}
 }
 
 func (r *rule) has(value uint32) bool {
@@ -278,8 +250,8 @@ func (c *compiler) flag(f *donav1.FlagRule) flag {
 			r.operator = donav1.TargetingRule_OPERATOR_IN
 		}
 		r.slot = c.slot(r.attribute)
-		if r.matcher == nil {
-			r.scalars = match.Scalars(t)
+		if r.tabled = r.matcher == nil; r.tabled {
+			r.matcher = match.Scalars(t)
 			for _, text := range r.texts {
 				r.values = append(r.values, c.value(text))
 			}

@@ -31,7 +31,14 @@ func (p *Program) hashKey(req *Request) uint64 {
 func (a *Attribute) hashKey() uint64 {
 	var text [32]byte
 	switch a.kind {
-	case attributeString:
+	case attributeList:
+		if a.items.Len() > 0 { // such as a repeated header
+			if first := attributeOf(a.items.Index(0)); !first.structured() {
+				return first.hashKey()
+			}
+		}
+		return 0
+	case attributeString, attributeBigInt:
 		if a.text == "" {
 			return 0
 		}

@@ -28,6 +28,7 @@ type Program struct {
 	routing     int              // number of routing flags
 	byKey       map[string]int32 // index in flags
 	screen      screen
+	uses        *uses             // nil = not recorded
 	names       []string          // attributes that rules ask for, by slot
 	values      map[string]uint32 // number of each text that rules compare with, from 1
 	texts       []string          // the same, in order
@@ -241,6 +242,9 @@ func (c *compiler) flags(s *donav1.ConfigSnapshot) error {
 		}
 	}
 	c.p.link()
+	for i := range c.p.flags {
+		c.p.flags[i].index = int32(i)
+	}
 	c.keys()
 	c.screen()
 	return nil

@@ -62,7 +62,7 @@ func (c *compiler) screen() {
 				continue
 			}
 			for v := range row {
-				if r.matcher != nil || r.matches(uint32(v)) {
+				if !r.tabled || r.matches(uint32(v)) {
 					row[v] |= bit
 				}
 			}

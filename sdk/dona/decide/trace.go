@@ -17,6 +17,8 @@ type Trace struct {
 	Version uint64 // snapshot version
 	Stages  []Stage
 	Result  Explanation
+	// FlagsOnly means that the service has value flags, but no endpoints, weights or routing flags.
+	FlagsOnly bool
 }
 
 // Stage is one stage of a decision.
@@ -53,6 +55,7 @@ func Explain(s *donav1.ConfigSnapshot, req Request) (*Trace, error) {
 // decision does.
 func (p *Program) Explain(req Request) *Trace {
 	t := &Trace{Service: p.service, Version: p.version}
+	t.FlagsOnly = len(p.flags) > 0 && len(p.endpoints)+len(p.weights)+p.routing == 0
 	var res Result
 	p.decide(&req, &res, t)
 	t.Result = Explanation{Kind: res.Kind, Reason: res.Reason, Flag: p.Flag(res.Flag)}
@@ -129,28 +132,15 @@ func (t *Trace) flagMissed(p *Program, f *flag, req *Request) {
 		t.add("flag "+f.key, "no match: REASON_DEFAULT", p.explainRules(f, req)...)
 		return
 	}
-	t.add("flag "+f.key, "no match: REASON_DEFAULT", append(f.mistyped(req), f.cohort(req))...)
+	t.add("flag "+f.key, "no match: REASON_DEFAULT", append(f.mistyped(req, -1), f.cohort(req))...)
 }
 
-// mistyped names the rules that found an attribute of another type than they take.
-func (f *flag) mistyped(req *Request) (lines []string) {
-	for i := range f.rules {
+// mistyped names the rules before the deciding one, or all for -1, that could not use an attribute.
+func (f *flag) mistyped(req *Request, deciding int32) (lines []string) {
+	for i := 0; i < len(f.rules) && i != int(deciding); i++ {
 		r := &f.rules[i]
-		a := find(req.Attributes, r.attribute)
-		if a == nil {
-			continue
-		}
-		takes := ""
-		switch {
-		case r.matcher != nil:
-			if r.verdict(a) == match.WrongType {
-				takes = r.matcher.Takes()
-			}
-		case a.kind != attributeString && r.verdict(a) == match.WrongType:
-			takes = "a string"
-		}
-		if takes != "" {
-			lines = append(lines, fmt.Sprintf("targeting[%d]: %s is not %s, which %s requires", i, r.attribute, takes, r.operatorName()))
+		if a := find(req.Attributes, r.attribute); a != nil && a.test(r.matcher) == match.WrongType {
+			lines = append(lines, fmt.Sprintf("targeting[%d]: %s is not %s, which %s requires", i, r.attribute, a.mismatch(r.matcher), r.operatorName()))
 		}
 	}
 	return lines
@@ -159,7 +149,7 @@ func (f *flag) mistyped(req *Request) (lines []string) {
 func (r *rule) operatorName() string { return strings.TrimPrefix(r.operator.String(), "OPERATOR_") }
 
 func (t *Trace) flagUnusable(p *Program, f *flag, h hit, req *Request) {
-	var detail []string
+	detail := f.mistyped(req, h.rule)
 	if f.extended != nil {
 		detail = p.explainRules(f, req)
 	}
@@ -178,10 +168,10 @@ func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
 		if len(r.texts) > 0 {
 			rule += " " + strings.Join(r.texts, ", ")
 		}
-		t.add("flag "+f.key, "selects "+name+": REASON_TARGETING_MATCH", rule)
+		t.add("flag "+f.key, "selects "+name+": REASON_TARGETING_MATCH", append(f.mistyped(req, h.rule), rule)...)
 		return
 	}
-	t.add("flag "+f.key, "selects "+name+": REASON_SPLIT", f.cohort(req))
+	t.add("flag "+f.key, "selects "+name+": REASON_SPLIT", append(f.mistyped(req, -1), f.cohort(req))...)
 }
 
 func (f *flag) cohort(req *Request) string {

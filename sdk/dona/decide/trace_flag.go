@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -11,7 +12,8 @@ import (
 
 // ExplainFlag is EvaluateFlag with human-readable lines that show each condition tested.
 func (p *Program) ExplainFlag(key string, req Request) (FlagResult, []string, error) {
-	res, err := p.EvaluateFlag(key, &req)
+	var res FlagResult
+	err := p.evaluateInto(key, &req, &res, true)
 	if err != nil || p.flags[res.Index].off != offNot {
 		return res, nil, err
 	}
@@ -28,7 +30,7 @@ var verdictNames = map[match.Verdict]string{match.Matched: "match", match.Missed
 
 // explainRules describes an extended flag's rules up to the one that decides.
 func (p *Program) explainRules(f *flag, req *Request) (lines []string) {
-	x, e := f.extended, &evaluation{req: req, unit: bucket.Prepare(req.Unit)}
+	x, e := f.extended, &evaluation{req: req, unit: bucket.Prepare(req.Unit), explaining: true}
 	if len(x.prerequisites) > 0 {
 		lines = p.explainConditions("", "prerequisites", x.prerequisites, e)
 		if p.testAll(x.prerequisites, e) != match.Matched {
@@ -80,16 +82,31 @@ func (p *Program) explainSubject(c *condition, v match.Verdict, e *evaluation) s
 	case c.subject == subjectCohort:
 		return c.bucketing.explain(e)
 	case c.subject == subjectFlag:
-		if variant := p.served(c.target, e); variant != "" {
-			return "it serves " + variant
+		_, variant := p.testFlag(c, e)
+		line := "it serves " + cmp.Or(variant, "no variant")
+		if v == match.WrongType {
+			line += ", but could not use " + e.unusable
 		}
-		return "it serves no variant"
+		return line
 	case c.matcher != nil && v == match.WrongType:
-		return c.name + " is not " + c.matcher.Takes()
+		return c.name + " is not " + find(e.req.Attributes, c.name).mismatch(c.matcher)
 	case c.subject == subjectAttribute && find(e.req.Attributes, c.name) == nil, c.subject == subjectUnit && e.req.Unit == "":
 		return c.name + " is missing"
 	}
 	return ""
+}
+
+// mismatch describes what a matcher requires of an attribute that has the wrong type.
+func (a *Attribute) mismatch(m *match.Matcher) string {
+	switch a.kind {
+	case attributeList:
+		return "a list in which every element is " + m.Takes()
+	case attributeObject:
+		return m.Takes() + " but an object"
+	case attributeUnusable:
+		return fmt.Sprintf("a string, number, boolean or list of up to %d that is reached through objects only", maxElements)
+	}
+	return m.Takes()
 }
 
 func (b *bucketing) explain(e *evaluation) string {
@@ -97,8 +114,11 @@ func (b *bucketing) explain(e *evaluation) string {
 	if b.attribute != "" {
 		name = b.attribute
 	}
-	if position, ok := b.position(e); ok {
+	switch position, v := b.position(e); v {
+	case match.Matched:
 		return fmt.Sprintf("%s has bucket %d of %d", name, position, b.size)
+	case match.WrongType:
+		return name + " is not an integer or a string of at most 1,024 bytes"
 	}
 	return "no " + name + " to hash"
 }

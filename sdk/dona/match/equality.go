@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -16,17 +17,17 @@ type scalars struct {
 	others            []number // not written as an int64
 }
 
-// Scalars prepares an IN or NOT_IN rule for boolean and numeric attributes. Text must
-// not be called on the result.
+// Scalars prepares an IN, NOT_IN or EXISTS rule, for which Compile returns no Matcher.
 func Scalars(r *donav1.TargetingRule) *Matcher {
 	m := &Matcher{operator: donav1.Condition_Operator(r.GetOperator())}
+	m.addStrings(r.GetValues())
 	m.addScalars(r.GetValues())
 	return m
 }
 
 func (m *Matcher) addScalars(values []string) {
 	for _, v := range values {
-		m.hasTrue, m.hasFalse = m.hasTrue || m.equal(v, "true"), m.hasFalse || m.equal(v, "false")
+		m.hasTrue, m.hasFalse = m.hasTrue || strings.EqualFold(v, "true"), m.hasFalse || strings.EqualFold(v, "false")
 		if _, kind := scanNumber(v); kind == noNumber {
 			continue
 		}
@@ -64,6 +65,18 @@ func (m *Matcher) intMember(n int64) Verdict {
 	}
 	_, found := slices.BinarySearch(m.integers, n)
 	return m.member(found || slices.ContainsFunc(m.others, func(v number) bool { return v.compareInt(n) == 0 }))
+}
+
+// BigInt tests an integer that does not fit an int64, written as in JSON.
+func (m *Matcher) BigInt(text string) Verdict {
+	w, kind := scanNumber(text)
+	switch {
+	case m.numbers != nil:
+		return m.Text(text)
+	case m.integers == nil && m.others == nil, kind != wholeNumber:
+		return m.otherType()
+	}
+	return m.member(slices.ContainsFunc(m.others, func(v number) bool { return v.compareWhole(w) == 0 }))
 }
 
 func (m *Matcher) floatMember(x float64) Verdict {

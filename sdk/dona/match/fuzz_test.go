@@ -111,31 +111,31 @@ func FuzzNumber(f *testing.F) {
 	})
 }
 
-// From semver.org, with the v that is allowed here.
-var semverPattern = regexp.MustCompile(`^v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
+// From semver.org, with the v and the one to four numbers that are allowed here.
+var semverPattern = regexp.MustCompile(`^v?(0|[1-9]\d*)(?:\.(0|[1-9]\d*))?(?:\.(0|[1-9]\d*))?(?:\.(0|[1-9]\d*))?(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
 
 // precedence is section 11 of semver.org 2.0.0, word for word and with no thought for
 // speed.
 func precedence(a, b []string) int {
 	n := func(s string) *big.Int {
-		i, _ := new(big.Int).SetString(s, 10)
+		i, _ := new(big.Int).SetString(cmp.Or(s, "0"), 10)
 		return i
 	}
-	for i := 1; i <= 3; i++ {
+	for i := 1; i <= 4; i++ {
 		if c := n(a[i]).Cmp(n(b[i])); c != 0 {
 			return c
 		}
 	}
 	switch {
-	case a[4] == "" && b[4] == "":
+	case a[5] == "" && b[5] == "":
 		return 0
-	case a[4] == "":
+	case a[5] == "":
 		return 1
-	case b[4] == "":
+	case b[5] == "":
 		return -1
 	}
 	whole := func(s string) bool { return strings.Trim(s, "0123456789") == "" }
-	return slices.CompareFunc(strings.Split(a[4], "."), strings.Split(b[4], "."), func(x, y string) int {
+	return slices.CompareFunc(strings.Split(a[5], "."), strings.Split(b[5], "."), func(x, y string) int {
 		switch {
 		case whole(x) && whole(y):
 			return n(x).Cmp(n(y))
@@ -156,14 +156,14 @@ func FuzzSemver(f *testing.F) {
 		}
 		v, a := semverPattern.FindStringSubmatch(value), semverPattern.FindStringSubmatch(text)
 		less, err := one(t, donav1.TargetingRule_OPERATOR_SEMVER_LT, value)
-		if (err == nil) != (v != nil) {
+		if (err == nil) != (v != nil && v[3] != "") {
 			t.Fatalf("%q: %v; want it to be a version: %v", value, err, v != nil)
 		}
 		if err != nil {
 			return
 		}
 		wantLess, wantNot := WrongType, WrongType
-		if a != nil {
+		if a != nil && (a[2] != "" || a[5] == "") {
 			wantLess, wantNot = Missed, Matched
 			if precedence(a, v) < 0 {
 				wantLess, wantNot = Matched, Missed

@@ -184,9 +184,9 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 		m.numbers = append(m.numbers, n)
 	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
 		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
-		n, ok := semver.Parse(v)
-		if !ok {
-			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three numbers and no leading zeros", quote(v), name(m.operator))
+		n, parts := semver.ParseLoose(v)
+		if parts < 3 { // released clients cannot read it; package flagrule adds the zeros
+			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three or four numbers and no leading zeros", quote(v), name(m.operator))
 		}
 		m.versions = append(m.versions, n)
 	case donav1.Condition_OPERATOR_CIDR:
@@ -208,7 +208,7 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 		}
 		m.patterns, m.stepsLeft = append(m.patterns, p), left
 	case donav1.Condition_OPERATOR_BEFORE, donav1.Condition_OPERATOR_AFTER:
-		t, ok := parseTime(v)
+		t, ok := parseTimeValue(v)
 		if !ok {
 			return fmt.Sprintf("is %s: %s requires a date (2026-03-01) or an RFC 3339 time (2026-03-01T09:00:00+01:00)", quote(v), name(m.operator))
 		}
@@ -217,17 +217,20 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 	return ""
 }
 
+// Operator returns the operator.
+func (m *Matcher) Operator() donav1.Condition_Operator { return m.operator }
+
 // Takes names the attributes that the operator takes, for people.
 func (m *Matcher) Takes() string {
 	switch {
 	case m.numbers != nil:
 		return "a number"
 	case m.versions != nil:
-		return "a semantic version"
+		return "a version string of one to four numbers"
 	case m.prefixes != nil:
 		return "an IP address"
 	case m.times != nil:
-		return "a date or an RFC 3339 time"
+		return "a date, an ISO 8601 time or Unix time"
 	case m.patterns != nil:
 		return fmt.Sprintf("a string of at most %d bytes", maxPatternWork/max(MaxPatterns-*m.stepsLeft, 1))
 	}
@@ -244,11 +247,15 @@ func (m *Matcher) Text(s string) Verdict {
 		if t, ok := parseTime(s); ok {
 			return m.Time(t)
 		}
+		if _, kind := scanNumber(s); kind != noNumber {
+			x, _ := parseFloat(s) // infinite if out of range
+			return m.unixTime(x)
+		}
 		return WrongType
 	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
 		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
-		v, ok := semver.Parse(s)
-		if !ok {
+		v, parts := semver.ParseLoose(s)
+		if parts == 0 {
 			return WrongType
 		}
 		for i := range m.versions {
@@ -267,7 +274,7 @@ func (m *Matcher) Text(s string) Verdict {
 			}
 		}
 	case donav1.Condition_OPERATOR_MATCHES:
-		if m.tooLong(s) {
+		if m.TooLong(len(s)) {
 			return WrongType
 		}
 		for _, p := range m.patterns {
@@ -297,6 +304,9 @@ func (m *Matcher) Text(s string) Verdict {
 
 // Int judges a whole number.
 func (m *Matcher) Int(n int64) Verdict {
+	if m.times != nil {
+		return m.unixTime(float64(n))
+	}
 	if m.numbers == nil {
 		return m.intMember(n)
 	}
@@ -310,6 +320,9 @@ func (m *Matcher) Int(n int64) Verdict {
 
 // Float judges a floating-point number. NaN and the infinities are none.
 func (m *Matcher) Float(x float64) Verdict {
+	if m.times != nil {
+		return m.unixTime(x)
+	}
 	if m.numbers == nil {
 		return m.floatMember(x)
 	}

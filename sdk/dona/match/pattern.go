@@ -11,10 +11,10 @@ import (
 // attribute, which is what evaluating the flag costs at worst. 2 KiB always fit.
 const maxPatternWork = MaxPatterns * 2048
 
-// tooLong reports whether matching s would exceed maxPatternWork. Such an attribute is
-// treated like one of the wrong type, so that it cannot satisfy a negated condition.
-func (m *Matcher) tooLong(s string) bool {
-	return int64(len(s))*int64(MaxPatterns-*m.stepsLeft) > maxPatternWork
+// TooLong reports whether an attribute of that many bytes is too long for the patterns of a
+// flag. Such an attribute has the wrong type, so that it cannot satisfy a negated condition.
+func (m *Matcher) TooLong(length int) bool {
+	return m.patterns != nil && int64(length)*int64(MaxPatterns-*m.stepsLeft) > maxPatternWork
 }
 
 // parsePattern compiles an RE2 pattern when its program is not longer than left, and

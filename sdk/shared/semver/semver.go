@@ -10,33 +10,44 @@ import (
 // Version is a semantic version (semver.org, 2.0.0). Its numbers have any size. Build
 // metadata is checked and left out: it has no precedence.
 type Version struct {
-	core [3]string // major, minor, patch
+	core [4]string // major, minor, patch, and a fourth number that only ParseLoose reads
 	pre  string    // pre-release; empty = a release
 }
 
 // Parse reads a version. One v before it is allowed: tags have it.
 func Parse(s string) (v Version, ok bool) {
+	v, parts := ParseLoose(s)
+	return v, parts == 3
+}
+
+// ParseLoose is like Parse, but accepts one to four numbers, as in 16.4 or 120.0.6099.109.
+// Missing numbers are 0. It returns how many there are, or 0 if s is invalid.
+func ParseLoose(s string) (v Version, parts int) {
 	s = strings.TrimPrefix(s, "v")
 	if at := strings.IndexByte(s, '+'); at >= 0 {
 		if !identifiers(s[at+1:], true) {
-			return v, false
+			return v, 0
 		}
 		s = s[:at]
 	}
 	if at := strings.IndexByte(s, '-'); at >= 0 {
 		if v.pre = s[at+1:]; !identifiers(v.pre, false) {
-			return v, false
+			return v, 0
 		}
 		s = s[:at]
 	}
-	for i := range v.core {
-		part, rest, more := strings.Cut(s, ".")
-		if !numeric(part) || part[0] == '0' && part != "0" || more != (i < 2) {
-			return v, false
+	v.core = [...]string{"0", "0", "0", "0"}
+	for part := range strings.SplitSeq(s, ".") {
+		if !numeric(part) || part[0] == '0' && part != "0" || parts == len(v.core) {
+			return v, 0
 		}
-		v.core[i], s = part, rest
+		v.core[parts] = part
+		parts++
 	}
-	return v, true
+	if parts == 1 && v.pre != "" { // more likely a date
+		return v, 0
+	}
+	return v, parts
 }
 
 // identifiers checks a list with dots between. Numbers in a pre-release have no
