@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // Compiler prepares the conditions of one flag, which share the limit of MaxPatterns.
@@ -22,17 +23,24 @@ func (c *Compiler) Condition(condition *donav1.Condition) (*Matcher, *Error) {
 	if m.fold && op > donav1.Condition_OPERATOR_CONTAINS && op != donav1.Condition_OPERATOR_MATCHES {
 		return nil, &Error{"ignore_case", "applies only to string operators, not to " + name(op)}
 	}
+	if cached := cachedMatcher(condition, m); cached != nil {
+		return cached, nil
+	}
 	if c.stepsLeft == nil {
 		c.stepsLeft = new(MaxPatterns)
 	}
-	before := *c.stepsLeft
-	if err := m.addAll(values, c.stepsLeft); err != nil {
+	before, most := *c.stepsLeft, MaxValues
+	if membership(op) {
+		most = flagrule.MaxListValues
+	}
+	if err := m.addAll(values, most, c.stepsLeft); err != nil {
 		*c.stepsLeft = before
 		return nil, err
 	}
 	if membership(op) {
 		m.addStrings(values)
 		m.addScalars(values)
+		cacheMatcher(condition, m)
 	}
 	return m, nil
 }

@@ -12,8 +12,16 @@ import (
 const maxScanned = 8
 
 func (m *Matcher) addStrings(values []string) {
-	if m.fold || len(values) <= maxScanned {
+	if len(values) <= maxScanned {
 		m.texts = slices.Clone(values)
+		return
+	}
+	if m.fold {
+		m.folded = make(map[uint64][]string, len(values))
+		for _, v := range values {
+			h := foldHash(v)
+			m.folded[h] = append(m.folded[h], v)
+		}
 		return
 	}
 	m.set = make(map[string]struct{}, len(values))
@@ -26,11 +34,14 @@ func (m *Matcher) addStrings(values []string) {
 // escape to the heap.
 func (m *Matcher) Literal(s string) Verdict {
 	found := m.operator == donav1.Condition_OPERATOR_EXISTS
+	texts := m.texts
 	if m.set != nil {
 		_, found = m.set[s]
+	} else if m.folded != nil {
+		texts = m.folded[foldHash(s)]
 	}
-	for i := 0; i < len(m.texts) && !found; i++ {
-		switch v := m.texts[i]; m.operator {
+	for i := 0; i < len(texts) && !found; i++ {
+		switch v := texts[i]; m.operator {
 		case donav1.Condition_OPERATOR_STARTS_WITH:
 			found = strings.HasPrefix(s, v) || m.fold && hasPrefixFold(s, v)
 		case donav1.Condition_OPERATOR_ENDS_WITH:

@@ -32,7 +32,7 @@ import (
 // What the rules of one flag may have.
 const (
 	MaxRules    = 100
-	MaxValues   = 1_000   // of a rule
+	MaxValues   = 1_000   // of a rule; an IN or NOT_IN condition may have 100,000
 	MaxValueLen = 1 << 10 // bytes of a value, a pattern among them
 	MaxPatterns = 10_000  // steps of all patterns of the flag together, repetitions counted out
 )
@@ -68,6 +68,7 @@ type Matcher struct {
 	stepsLeft *int // of MaxPatterns; shared by the matchers of a flag
 	times     []time.Time
 	set       map[string]struct{} // of IN and NOT_IN, instead of many texts
+	folded    map[uint64][]string // the same if case is ignored, by foldHash
 	scalars
 }
 
@@ -110,14 +111,14 @@ func compile(r *donav1.TargetingRule, left *int) (*Matcher, *Error) {
 		return nil, &Error{"variant", "is empty; specify the variant that the rule selects"}
 	}
 	m := &Matcher{operator: op}
-	if err := m.addAll(r.GetValues(), left); err != nil || membership(op) || op == donav1.Condition_OPERATOR_EXISTS {
+	if err := m.addAll(r.GetValues(), MaxValues, left); err != nil || membership(op) || op == donav1.Condition_OPERATOR_EXISTS {
 		return nil, err
 	}
 	return m, nil
 }
 
 // addAll validates and parses the values.
-func (m *Matcher) addAll(values []string, left *int) *Error {
+func (m *Matcher) addAll(values []string, most int, left *int) *Error {
 	if m.operator == donav1.Condition_OPERATOR_EXISTS {
 		if len(values) > 0 {
 			return &Error{"values", fmt.Sprintf("has %d values; EXISTS accepts none", len(values))}
@@ -127,8 +128,8 @@ func (m *Matcher) addAll(values []string, left *int) *Error {
 	switch n := len(values); {
 	case n == 0:
 		return &Error{"values", "is empty; at least one value is required"}
-	case n > MaxValues:
-		return &Error{"values", fmt.Sprintf("has %d values; the limit is %d", n, MaxValues)}
+	case n > most:
+		return &Error{"values", fmt.Sprintf("has %d values; the limit is %d", n, most)}
 	}
 	for i, v := range values {
 		wrong := ""
