@@ -65,6 +65,9 @@ func formatValue(value string, operator donav1.Condition_Operator) string {
 	if summary, ok := strings.CutPrefix(value, summaryMark); ok {
 		return summary
 	}
+	if isPlain(value) {
+		return value
+	}
 	if text := quote(value, ""); text != value || checkUnquoted(value, "", operator) == nil {
 		return text
 	}

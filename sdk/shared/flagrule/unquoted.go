@@ -26,9 +26,23 @@ var (
 	reference = regexp.MustCompile(`^\$([({]|[A-Za-z_]+$)|^([@<]|file[(:]).*\.(txt|csv)\)?$`)
 )
 
+// isPlain is a shortcut for the values that make up long lists: UUIDs, numbers and email addresses.
+func isPlain(value string) bool {
+	for i, c := range []byte(value) {
+		alphanumeric := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+		if !alphanumeric && (i == 0 || c != '-' && c != '_' && c != '.' && c != '@') {
+			return false
+		}
+	}
+	return value != ""
+}
+
 // checkUnquoted rejects a value that is more likely a mistake in the syntax around it.
 // rest is the text of the rule after the value.
 func checkUnquoted(value, rest string, operator donav1.Condition_Operator) error {
+	if isPlain(value) {
+		return nil
+	}
 	for _, word := range strings.Fields(value)[1:] {
 		if isKeyword(word) || strings.HasSuffix(word, "%") || strings.HasPrefix(word, "segment(") || strings.HasPrefix(word, "flag(") {
 			return fmt.Errorf(`contains %.20q: separate values with commas (a,b), join conditions with "and", and write alternatives as separate rules`, word)

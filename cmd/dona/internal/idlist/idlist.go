@@ -67,18 +67,19 @@ func read(a *cliapp.App, path string) (ids []string, err error) {
 	return ids, nil
 }
 
-// parseLine returns the ID on a trimmed line, or "" for a blank line or a comment.
+// parseLine returns the ID on a trimmed line, or "" for a blank line, a comment or
+// Excel's separator hint.
 func parseLine(line string) (string, error) {
 	first, _ := utf8.DecodeRuneInString(line)
 	id := line
 	switch {
-	case line == "#" || strings.HasPrefix(line, "# "):
+	case line == "sep=" || line == "#" || strings.HasPrefix(line, "# "):
 		return "", nil
 	case first == '"' && quotedCell.MatchString(line):
 		id = textfile.Trim(strings.ReplaceAll(line[1:len(line)-1], `""`, `"`))
 	case strings.ContainsAny(line, ",;") || strings.ContainsFunc(line, unicode.IsSpace):
-		return "", errors.New("has several columns; write one ID per line, in double quotes if it contains a comma, a semicolon or a space")
-	case strings.Contains(line, `"`) || first == '[' || unicode.Is(unicode.Quotation_Mark, first):
+		return "", errors.New("has several columns or words; write one ID per line, in double quotes if it contains a comma, a semicolon or a space")
+	case strings.Contains(line, `"`) || first == '[' || first == '`' || unicode.Is(unicode.Quotation_Mark, first):
 		return "", errors.New("has brackets or quotation marks; write one ID per line, bare or in double quotes")
 	}
 	switch {

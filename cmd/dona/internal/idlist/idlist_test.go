@@ -39,7 +39,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 	}
 	for _, content := range []string{
 		"007\nzoë", "\ufeff007\r\nzoë\r\n", "007\rzoë\r", string(wide), "\n\n zoë \n\n\t007\u00a0\n007\n", "\"007\"\n\"zoë\"\n\"\"\n",
-		"user_id\n007\nzoë\n", "\"Customer ID\"\r\n\"007\"\r\n\"zoë\"\r\n", "accountId,,\n007,,\nzoë,,\n,,\n", "# beta users, May\n007\n\ufeffzoë\n",
+		"sep=,\nuser_id\n007\nzoë\n", "\"Customer ID\"\r\n\"007\"\r\n\"zoë\"\r\n", "accountId,,\n007,,\nzoë,,\n,,\n", "# beta users, May\n007\n\ufeffzoë\n",
 	} {
 		if got, err := parseStdin(content); err != nil || !slices.Equal(got, []string{"007", "zoë"}) {
 			t.Errorf("%q: got %q, %v", content, got, err)
@@ -55,7 +55,7 @@ func TestInvalidFiles(t *testing.T) {
 	for content, want := range map[string]string{
 		"": "no IDs", "\ufeff\r\n\n": "no IDs", "id\n": "no IDs", "a\nb,c\n": `-:2: "b,c" has several columns`, "a;b": "several columns",
 		"a\tb": "several columns", "a b": "several columns", `"a","b"`: "several columns", `["a"]`: "brackets", "[\n\"a\"\n]": "brackets",
-		"'a'": "quotation marks", "“a”": "quotation marks", "\"a\nb\"": "quotation marks", `="007"`: "quotation marks",
+		"'a'": "quotation marks", "```csv\na\n```": "quotation marks", "“a”": "quotation marks", "\"a\nb\"": "quotation marks", `="007"`: "quotation marks",
 		"zo\xeb": "not text", "PK\x03\x04": "not text", "1.23457E+11": "rounded", strings.Repeat("a", 1025): "the limit is 1024",
 		numbered("%d", 100_001): "100001 distinct IDs", numbered("%01000d", 3_701): "the limit is 3700000",
 	} {
