@@ -38,6 +38,9 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 		return reply, explainFlag(reply, program, req.Flag, request)
 	}
 	trace := program.Explain(request)
+	if trace.FlagsOnly {
+		return reply, explainValueFlags(ctx, reply, program, current.Config.Flags, request)
+	}
 	reply.Decision, reply.Flag, reply.Error = trace.Result.Kind.String(), trace.Result.Flag, trace.Result.Error
 	for _, stage := range trace.Stages {
 		reply.Stages = append(reply.Stages, &donav1.ExplainStage{Name: stage.Name, Result: stage.Result, Detail: stage.Detail})
@@ -52,14 +55,18 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 			reply.Endpoint = r.Endpoint
 		}
 	}
-	for _, f := range current.Config.Flags {
+	return reply, explainValueFlags(ctx, reply, program, current.Config.Flags, request)
+}
+
+func explainValueFlags(ctx context.Context, reply *donav1.ExplainReply, p *decide.Program, flags []*donav1.FlagRule, request decide.Request) error {
+	for _, f := range flags {
 		if !flagrule.Routes(f) && !flagrule.IsSegment(f) {
-			if err := cmp.Or(ctx.Err(), explainFlag(reply, program, f.Flag, request)); err != nil {
-				return nil, err
+			if err := cmp.Or(ctx.Err(), explainFlag(reply, p, f.Flag, request)); err != nil {
+				return err
 			}
 		}
 	}
-	return reply, nil
+	return nil
 }
 
 func explainFlag(reply *donav1.ExplainReply, p *decide.Program, key string, request decide.Request) error {
@@ -94,23 +101,42 @@ func explainRequest(req *donav1.ExplainRequest) (decide.Request, error) {
 		}
 	}
 	for name, value := range req.Attributes.GetFields() {
-		var a decide.Attribute
-		switch v := value.GetKind().(type) {
-		case *structpb.Value_StringValue:
-			a = decide.String(name, v.StringValue)
-		case *structpb.Value_BoolValue:
-			a = decide.Bool(name, v.BoolValue)
-		case *structpb.Value_NumberValue:
-			if math.Abs(v.NumberValue) >= 1<<53 {
-				return request, refusal.Field("attributes", "has %s, which is too large to be exact; send it as a string", limits.Quote(name))
-			}
-			if a = decide.Float(name, v.NumberValue); v.NumberValue == math.Trunc(v.NumberValue) {
-				a = decide.Int(name, int64(v.NumberValue))
-			}
-		default:
-			return request, refusal.Field("attributes", "has %s, which is not a string, number or boolean", limits.Quote(name))
+		decoded, exact := decodeValue(value)
+		if !exact {
+			return request, refusal.Field("attributes", "has %s, which is too large to be exact; send it as a string", limits.Quote(name))
 		}
-		request.Attributes = append(request.Attributes, a)
+		request.Attributes = append(request.Attributes, decide.Any(name, decoded))
 	}
 	return request, nil
+}
+
+// decodeValue is like AsInterface, but restores integers. exact is false if one may have
+// lost digits.
+func decodeValue(value *structpb.Value) (decoded any, exact bool) {
+	exact = true
+	child := func(v *structpb.Value) any {
+		decoded, ok := decodeValue(v)
+		exact = exact && ok
+		return decoded
+	}
+	switch v := value.GetKind().(type) {
+	case *structpb.Value_NumberValue:
+		if v.NumberValue == math.Trunc(v.NumberValue) {
+			return int64(v.NumberValue), math.Abs(v.NumberValue) < 1<<53
+		}
+		return v.NumberValue, true
+	case *structpb.Value_ListValue:
+		var list []any
+		for _, element := range v.ListValue.GetValues() {
+			list = append(list, child(element))
+		}
+		return list, exact
+	case *structpb.Value_StructValue:
+		object := map[string]any{}
+		for key, field := range v.StructValue.GetFields() {
+			object[key] = child(field)
+		}
+		return object, exact
+	}
+	return value.AsInterface(), true
 }

@@ -235,7 +235,11 @@ func (s *Service) setCookieKey(key []byte) {
 
 // compile prepares a snapshot for this caller. Only the watch calls it.
 func (s *Service) compile(config *donav1.ConfigSnapshot) (*decide.Program, error) {
-	return decide.CompileForZone(config, &s.loads, s.client.opts.callerZone)
+	p, err := decide.CompileForZone(config, &s.loads, s.client.opts.callerZone)
+	if err == nil {
+		s.client.reporter.Track(p)
+	}
+	return p, err
 }
 
 // saveSoon queues the held snapshot for the disk cache.

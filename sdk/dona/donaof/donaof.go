@@ -6,8 +6,8 @@
 // requested type or mapped by [Config.Values]. Otherwise the caller's default applies.
 //
 // The targeting key becomes the request's unit, and evaluations that have one are recorded as
-// exposures. The other strings, numbers, booleans and times in the evaluation context become
-// attributes. The reasons are:
+// exposures. The other entries of the evaluation context become attributes, as in
+// [dona.Any]. The reasons are:
 //
 //	STATIC           the flag has no rules and selects the same variant for everyone
 //	TARGETING_MATCH  a rule matched
@@ -19,7 +19,7 @@
 //
 // The error codes are FLAG_NOT_FOUND, TYPE_MISMATCH, PROVIDER_NOT_READY and:
 //
-//	INVALID_CONTEXT  the targeting key is invalid; see dona.ErrUnit
+//	INVALID_CONTEXT  the targeting key is invalid or not a string; see dona.ErrUnit
 //	PROVIDER_FATAL   the service name is invalid, or the client is closed
 //	PARSE_ERROR      this client cannot evaluate the flag's definition
 //	GENERAL          the variant cannot serve or is not in Config.Values, or ctx is done
@@ -29,6 +29,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -122,7 +123,7 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fail(of.NewGeneralResolutionError(err.Error()))
 	case errors.Is(err, dona.ErrUnit):
-		return fail(of.NewInvalidContextResolutionError(err.Error()))
+		return fail(of.NewInvalidContextResolutionError("the targeting key must be a valid string: " + err.Error()))
 	case err != nil: // no other try helps
 		return fail(of.NewProviderFatalResolutionError(err.Error()))
 	}
@@ -162,37 +163,25 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 	return out
 }
 
+// invalidUnit replaces a targeting key that is not a string. Treating the request as anonymous
+// would let it pass a rule that excludes its key.
+const invalidUnit = "\x00"
+
 // request is the default of Config.Request.
 func request(c of.FlattenedContext) dona.Request {
 	var req dona.Request
 	for name, v := range c {
 		if name == of.TargetingKey {
-			req.Unit, _ = v.(string)
+			if key := reflect.ValueOf(v); key.Kind() == reflect.String {
+				req.Unit = key.String()
+			} else if v != nil {
+				req.Unit = invalidUnit
+			}
 			continue
 		}
-		if a, ok := attribute(name, v); ok {
-			req.Attributes = append(req.Attributes, a)
-		}
+		req.Attributes = append(req.Attributes, dona.Any(name, v))
 	}
 	return req
-}
-
-func attribute(name string, v any) (dona.Attribute, bool) {
-	switch v := v.(type) {
-	case string:
-		return dona.String(name, v), true
-	case bool:
-		return dona.Bool(name, v), true
-	case time.Time:
-		return dona.String(name, v.Format(time.RFC3339Nano)), true
-	}
-	if i, ok := integer(v, true); ok && !isFloat(v) {
-		return dona.Int(name, i), true
-	}
-	if f, ok := float(v, true); ok {
-		return dona.Float(name, f), true
-	}
-	return dona.Attribute{}, false
 }
 
 func boolean(v any, mapped bool) (bool, bool) {

@@ -24,11 +24,6 @@ func object(v any, mapped bool) (any, bool) {
 	return v, mapped && !r.CanInt() && !r.CanUint() && !r.CanFloat()
 }
 
-func isFloat(v any) bool {
-	k := reflect.ValueOf(v).Kind()
-	return k == reflect.Float32 || k == reflect.Float64
-}
-
 func integer(v any, mapped bool) (int64, bool) {
 	if name, ok := v.(string); ok && !mapped {
 		n, err := strconv.ParseInt(name, 10, 64)

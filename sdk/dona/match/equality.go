@@ -13,8 +13,9 @@ import (
 // of its type, an attribute has the wrong type: "country not_in CH" does not match 41.
 type scalars struct {
 	hasTrue, hasFalse bool
-	integers          []int64  // sorted
-	others            []number // not written as an int64
+	integers          []int64   // sorted
+	wholes            []whole   // sorted; beyond int64
+	floats            []float64 // sorted; without those written as an int64
 }
 
 // Scalars prepares an IN, NOT_IN or EXISTS rule, for which Compile returns no Matcher.
@@ -34,11 +35,26 @@ func (m *Matcher) addScalars(values []string) {
 		if n, err := strconv.ParseInt(v, 10, 64); err == nil {
 			m.integers = append(m.integers, n)
 		} else if n, ok := parseNumber(v); ok {
-			m.others = append(m.others, n)
+			m.addNumber(n)
 		}
 	}
 	slices.Sort(m.integers)
+	slices.SortFunc(m.wholes, whole.compare)
+	slices.Sort(m.floats)
 }
+
+func (m *Matcher) addNumber(n number) {
+	if n.plain && n.small {
+		m.integers = append(m.integers, n.n)
+	} else if n.plain {
+		m.wholes = append(m.wholes, n.floor)
+	}
+	if n.binary {
+		m.floats = append(m.floats, n.below)
+	}
+}
+
+func (m *Matcher) noNumbers() bool { return m.integers == nil && m.wholes == nil && m.floats == nil }
 
 func (m *Matcher) member(found bool) Verdict {
 	return verdict(found != (m.operator == donav1.Condition_OPERATOR_NOT_IN))
@@ -60,11 +76,11 @@ func (m *Matcher) otherType() Verdict {
 }
 
 func (m *Matcher) intMember(n int64) Verdict {
-	if m.integers == nil && m.others == nil {
+	if m.noNumbers() {
 		return m.otherType()
 	}
 	_, found := slices.BinarySearch(m.integers, n)
-	return m.member(found || slices.ContainsFunc(m.others, func(v number) bool { return v.compareInt(n) == 0 }))
+	return m.member(found)
 }
 
 // BigInt tests an integer that does not fit an int64, written as in JSON.
@@ -73,18 +89,20 @@ func (m *Matcher) BigInt(text string) Verdict {
 	switch {
 	case m.numbers != nil:
 		return m.Text(text)
-	case m.integers == nil && m.others == nil, kind != wholeNumber:
+	case m.noNumbers(), kind != wholeNumber:
 		return m.otherType()
 	}
-	return m.member(slices.ContainsFunc(m.others, func(v number) bool { return v.compareWhole(w) == 0 }))
+	_, found := slices.BinarySearchFunc(m.wholes, w, whole.compare)
+	return m.member(found)
 }
 
 func (m *Matcher) floatMember(x float64) Verdict {
 	switch {
-	case m.integers == nil && m.others == nil, math.IsNaN(x), math.IsInf(x, 0):
+	case m.noNumbers(), math.IsNaN(x), math.IsInf(x, 0):
 		return m.otherType()
 	case x == math.Trunc(x) && x >= -(1<<63) && x < 1<<63:
 		return m.intMember(int64(x))
 	}
-	return m.member(slices.ContainsFunc(m.others, func(v number) bool { return v.compareFloat(x) == 0 }))
+	_, found := slices.BinarySearch(m.floats, x)
+	return m.member(found)
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/big"
 	"strconv"
 	"strings"
 
@@ -34,7 +35,8 @@ routing code locally on the current snapshot. Nothing is counted or reported.
 Value flags follow the decision; --flag shows one flag only. To test a scheduled rule,
 pass --attr @now=2026-06-01.
 
-  dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west`,
+  dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west
+  dona explain checkout --attr groups=beta --attr groups=staff --attr 'org:json={"plan": "pro"}'`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request()
@@ -47,7 +49,7 @@ pass --attr @now=2026-06-01.
 	fl := cmd.Flags()
 	fl.StringVar(&f.unit, "unit", "", "targeting key of the request, such as a user, session or tenant ID")
 	fl.StringVar(&f.flag, "flag", "", "evaluate only this flag")
-	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float or bool; repeatable")
+	fl.StringArrayVar(&f.attrs, "attr", nil, "NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float, bool or json; repeat a name for a list")
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
 	fl.StringVar(&f.zone, "zone", "", "zone of the caller, to show that zone's plan")
 	return cmd
@@ -58,45 +60,52 @@ func (f *explainFlags) request() (decide.Request, error) {
 	if err := limits.OptionalName(f.zone); err != nil {
 		return request, cliapp.Usagef("--zone %v", err)
 	}
+	values := map[string][]any{}
 	for _, text := range f.attrs {
-		attribute, err := parseAttribute(text)
+		name, value, err := parseAttribute(text)
 		if err != nil {
 			return request, err
 		}
-		request.Attributes = append(request.Attributes, attribute)
+		values[name] = append(values[name], value)
+	}
+	for name, list := range values {
+		var value any = list
+		if len(list) == 1 {
+			value = list[0]
+		}
+		request.Attributes = append(request.Attributes, decide.Any(name, value))
 	}
 	return request, nil
 }
 
-func parseAttribute(text string) (decide.Attribute, error) {
-	key, value, ok := strings.Cut(text, "=")
+func parseAttribute(text string) (name string, value any, err error) {
+	key, raw, ok := strings.Cut(text, "=")
 	name, kind, _ := strings.Cut(key, ":")
 	if !ok || name == "" {
-		return decide.Attribute{}, cliapp.Usagef("--attr must be NAME=VALUE or NAME:TYPE=VALUE, got %s", limits.Quote(text))
+		return "", nil, cliapp.Usagef("--attr must be NAME=VALUE or NAME:TYPE=VALUE, got %s", limits.Quote(text))
 	}
-	var err error
 	switch kind {
 	case "", "text":
-		return decide.String(name, value), nil
+		value = raw
 	case "int":
-		var n int64
-		if n, err = strconv.ParseInt(value, 10, 64); err == nil {
-			return decide.Int(name, n), nil
-		}
+		var n *big.Int
+		n, ok = new(big.Int).SetString(raw, 10)
+		value = json.Number(n.String())
 	case "float":
-		var x float64
-		if x, err = strconv.ParseFloat(value, 64); err == nil {
-			return decide.Float(name, x), nil
-		}
+		value, err = strconv.ParseFloat(raw, 64)
 	case "bool":
-		var b bool
-		if b, err = strconv.ParseBool(value); err == nil {
-			return decide.Bool(name, b), nil
-		}
+		value, err = strconv.ParseBool(raw)
+	case "json":
+		decoder := json.NewDecoder(strings.NewReader(raw))
+		decoder.UseNumber()
+		ok, err = json.Valid([]byte(raw)), decoder.Decode(&value)
 	default:
-		return decide.Attribute{}, cliapp.Usagef("--attr %s has type %s: must be text, int, float or bool", limits.Quote(name), limits.Quote(kind))
+		return "", nil, cliapp.Usagef("--attr %s has type %s: must be text, int, float, bool or json", limits.Quote(name), limits.Quote(kind))
 	}
-	return decide.Attribute{}, cliapp.Usagef("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(value), kind)
+	if !ok || err != nil {
+		return "", nil, cliapp.Usagef("--attr %s is %s: not a valid %s", limits.Quote(name), limits.Quote(raw), kind)
+	}
+	return name, value, nil
 }
 
 func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request decide.Request) error {

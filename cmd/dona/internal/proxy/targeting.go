@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -52,7 +53,10 @@ func (t Targeting) request(r *http.Request) (req dona.Request) {
 		req.Unit = fmt.Sprintf("%x", sha256.Sum256([]byte(req.Unit)))
 	}
 	for _, a := range t.Attributes {
-		if value := a.Source.value(r); value != "" {
+		// A repeated header is a list, so that a rule sees each of its lines.
+		if lines := r.Header.Values(a.Source.Name); !a.Source.Cookie && slices.ContainsFunc(lines, func(line string) bool { return line != lines[0] }) {
+			req.Attributes = append(req.Attributes, dona.Any(a.Name, slices.Clone(lines)))
+		} else if value := a.Source.value(r); value != "" {
 			req.Attributes = append(req.Attributes, dona.String(a.Name, value))
 		}
 	}

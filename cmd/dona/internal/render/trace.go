@@ -10,6 +10,9 @@ import (
 // Trace draws how a request was decided, a stage a line.
 func (s Style) Trace(t *decide.Trace) []string {
 	out := []string{fmt.Sprintf("%s  version %d", s.Bold(Clean(t.Service)), t.Version)}
+	if t.FlagsOnly {
+		return append(out, s.Dim("  no endpoints are registered, so only value flags apply"))
+	}
 	for _, stage := range t.Stages {
 		out = append(out, s.Stage(stage)...)
 	}

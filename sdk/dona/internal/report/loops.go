@@ -150,12 +150,13 @@ func (r *Reporter) gatherMore() (closing bool) {
 
 // take ends the gathering of a batch; nil when there is nothing to say.
 func (r *Reporter) take() *donav1.StatsBatch {
+	uses := r.takeUses()
 	r.mu.Lock()
 	g := r.next
 	applied := r.applied
 	open := r.takeOpen(maxItems - maxApplied - g.items())
 	r.urgent, r.taken = false, time.Now()
-	if g.items() == 0 && len(applied) == 0 && len(open) == 0 {
+	if g.items() == 0 && len(applied) == 0 && len(open) == 0 && len(uses) == 0 {
 		r.mu.Unlock()
 		return nil
 	}
@@ -164,7 +165,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	if g.gap {
 		r.gap.Store(true)
 	}
-	b := &donav1.StatsBatch{Open: open}
+	b := &donav1.StatsBatch{Open: open, FlagUses: uses}
 	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {

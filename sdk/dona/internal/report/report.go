@@ -73,6 +73,8 @@ type Reporter struct {
 	due     chan struct{}                  // something waits to be sent
 	there   chan struct{}                  // a host has just been heard of
 
+	uses flagUses
+
 	closing    chan struct{}
 	closeOnce  sync.Once
 	folded     chan struct{} // the folder has ended
@@ -92,6 +94,7 @@ func New(cfg Config) *Reporter {
 	for i := range r.rings {
 		r.rings[i] = &ring{}
 	}
+	r.uses.programs, r.uses.taken = map[string]*decide.Program{}, map[[2]string]*donav1.FlagUse{}
 	r.newID()
 	r.sendCtx, r.sendCancel = context.WithCancelCause(context.Background())
 	go r.fold()
