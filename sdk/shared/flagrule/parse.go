@@ -121,6 +121,11 @@ func (s *scanner) comparison(c *donav1.Condition, attribute, hint string) {
 	case c.Operator != donav1.Condition_OPERATOR_EXISTS:
 		c.Values = s.values(c.Operator)
 	}
+	if comparesVersions(c.Operator) {
+		for i, value := range c.Values {
+			c.Values[i] = padVersion(value)
+		}
+	}
 	if c.Operator != donav1.Condition_OPERATOR_BEFORE && c.Operator != donav1.Condition_OPERATOR_AFTER {
 		return
 	}

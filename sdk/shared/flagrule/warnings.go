@@ -36,6 +36,9 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	if slices.ContainsFunc(conditions, IsLong) {
 		warnings = append(warnings, name+" has a list of more than 1,000 values, so SDKs up to 0.2.0 cannot evaluate it or the flags that depend on it")
 	}
+	if hasFourPartVersion(f) {
+		warnings = append(warnings, name+" has a version of four numbers, so SDKs before 0.3.0 treat it as invalid; write three numbers if you have such clients")
+	}
 	if f.GetDisabled() && slices.ContainsFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Variant == f.DefaultVariant && v.Json == "true" }) {
 		warnings = append(warnings, name+" is disabled, so every request gets its default, which is true; to turn it off, set the default to false")
 	}

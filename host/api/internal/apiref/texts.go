@@ -5,6 +5,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 const introduction = `
@@ -94,6 +95,7 @@ var serviceLimits = []limit{
 	{"regions per rule", limits.RegionsPerRule},
 	{"targeting rules per flag", limits.TargetingRules},
 	{"values per targeting rule", fmt.Sprintf("%d, each at most %d bytes", limits.TargetingValues, limits.ValueLen)},
+	{"values per IN or NOT_IN condition", flagrule.MaxListValues},
 	{"regular expressions per flag", fmt.Sprintf("%d steps in total, about one per character with repetitions expanded", limits.PatternSteps)},
 	{"attribute name", fmt.Sprintf("%d bytes", limits.AttributeLen)},
 	{"steps per rollout", limits.RolloutSteps},
