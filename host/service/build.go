@@ -25,7 +25,8 @@ type Snapshot struct {
 	stored    []*item[*donav1.Endpoint] // all registered endpoints
 	endpoints []*item[*donav1.Endpoint] // in the order of Config
 	flags     []*item[*donav1.FlagRule]
-	fresh     int // encoded bytes that no earlier snapshot holds
+	large     bool // the service has a journal
+	fresh     int  // encoded bytes that no earlier snapshot holds
 	damage    []string
 	degraded  string // how last-resort routing is in use; empty if it is not
 
@@ -63,11 +64,11 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	}}
 	// What is most comes last: on a shared store each round trip reads, and decodes,
 	// what came before once more.
-	if err := p.readRest(tx, service, next.Config); err != nil {
+	if err := p.readRest(tx, service, next); err != nil {
 		return nil, err
 	}
 	var changes changeSet
-	if len(previous.stored) >= largeService && len(previous.damage) == 0 {
+	if previous.large && len(previous.damage) == 0 {
 		if changes, err = changesSince(tx, service, previous.Config.Version, head.Version); err != nil {
 			return nil, err
 		}
@@ -97,7 +98,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 		return nil
 	}
 	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)}
-	if len(previous.stored) >= largeService {
+	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
 		_, err = store.ScanMany(tx, store.ScanQuery{Index: flagIndex(service)}, store.ScanQuery{Index: endpointIndex(service)})
@@ -154,7 +155,8 @@ func messages[M proto.Message](items []*item[M]) []M {
 	return all
 }
 
-func (p *Plane) readRest(tx store.ReadTx, service string, config *donav1.ConfigSnapshot) error {
+func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
+	config := s.Config
 	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
@@ -162,7 +164,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, config *donav1.ConfigS
 	if _, err := loadDerived(tx, headKey(service), &head); err != nil {
 		return err
 	}
-	config.CookieKey = head.CookieKey
+	config.CookieKey, s.large = head.CookieKey, isLarge(int(head.Endpoints), int(head.EncodedBytes))
 	weights, _, err := p.Weights(tx, service)
 	if err != nil {
 		return err

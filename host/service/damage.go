@@ -145,7 +145,7 @@ func (p *Plane) recount(tx store.ReadTx, service string, head *statev1.ServiceHe
 		}
 	}
 	var rest donav1.ConfigSnapshot
-	if err := p.readRest(tx, service, &rest); err != nil {
+	if err := p.readRest(tx, service, &Snapshot{Config: &rest}); err != nil {
 		return err
 	}
 	bytes += weightBytes(rest.Weights) + itemBytes(rest.Residency) + itemBytes(rest.Plan)

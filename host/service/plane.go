@@ -117,6 +117,9 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 		return refusal.New(refusal.Exhausted, "service %s has %d flags: the limit is %d", service, head.Flags, limits.FlagsPerService)
 	case c.bytes > 0 && !c.must && bytes+frameBytes(service) > limits.SnapshotBytes:
 		return refusal.New(refusal.Exhausted, "the snapshot of service %s would have %d bytes: the limit is %d", service, bytes+frameBytes(service), limits.SnapshotBytes)
+	case c.bytes > largeBytes && bytes+largeBytes > limits.SnapshotBytes: // a long list must not block registrations
+		return refusal.New(refusal.Exhausted, "the snapshot of service %s would have %d bytes: a change of this size must leave %d of the %d bytes free for endpoints",
+			service, bytes, largeBytes, limits.SnapshotBytes)
 	}
 	head.Endpoints, head.Flags, head.EncodedBytes = uint32(max(endpoints, 0)), uint32(max(flags, 0)), uint64(max(bytes, 0))
 	head.Configured = head.Configured || c.configured
@@ -129,7 +132,7 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	if c.endpoints != 0 || c.retain {
 		head.LastEndpointMs = tx.Now().UnixMilli()
 	}
-	if err := appendJournal(tx, service, version, endpoints, c); err != nil {
+	if err := journalChange(tx, service, version, endpoints, bytes, c); err != nil {
 		return err
 	}
 	dropStaleCells(&head, tx.Now().UnixMilli())
