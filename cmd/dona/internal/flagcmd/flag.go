@@ -3,16 +3,19 @@
 package flagcmd
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
@@ -23,8 +26,11 @@ func Commands(a *cliapp.App) []*cobra.Command {
 }
 
 func flagCommand(a *cliapp.App) *cobra.Command {
-	return cliapp.Group("flag", "Set, delete and list feature flags of a service",
-		flagSetCommand(a), flagDeleteCommand(a, "flag", ""), flagListCommand(a))
+	return cliapp.Group("flag", "Manage the feature flags of a service", append(sharedCommands(a, "flag"), flagSetCommand(a))...)
+}
+
+func sharedCommands(a *cliapp.App, s subject) []*cobra.Command {
+	return []*cobra.Command{deleteCommand(a, s), listCommand(a, s), historyCommand(a, s), revertCommand(a, s), deleteHistoryCommand(a, s)}
 }
 
 // flagEdit changes a flag or segment, given the service's current flags.
@@ -32,7 +38,7 @@ type flagEdit func(f *donav1.FlagRule, all []*donav1.FlagRule) error
 
 // setFlag edits a flag or segment, writes it back unless it was changed concurrently, and
 // prints and returns the result.
-func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, expected uint64) (*donav1.FlagRule, error) {
+func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, o *writeOptions) (*donav1.FlagRule, error) {
 	reply, err := c.StatusIfExists(service)
 	if err != nil {
 		return nil, err
@@ -41,15 +47,16 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	if old != nil {
 		rule = proto.CloneOf(old)
 	}
-	if expected == 0 {
-		expected = rule.Version
-	}
+	request := &donav1.SetFlagRequest{Rule: rule, ExpectedVersion: cmp.Or(o.expected, rule.Version), Reason: o.reason}
 	if err := edit(rule, reply.GetConfig().GetFlags()); err != nil {
+		return nil, err
+	}
+	if request.Info, err = o.editedInfo(c, service, key); err != nil {
 		return nil, err
 	}
 	rule.Version = 0
 	flagrule.Mark(rule)
-	if _, err := cliapp.Call(c, flagrule.Describe(key), c.Control.SetFlag, &donav1.SetFlagRequest{Rule: rule, ExpectedVersion: expected}); err != nil {
+	if _, err := cliapp.Call(c, flagrule.Describe(key), c.Control.SetFlag, request); err != nil {
 		var f *cliapp.Error
 		if errors.As(err, &f) && rule.Extended && (strings.Contains(f.Message, "rule.hash_version") || strings.Contains(f.Message, "rule.flag")) {
 			f.Message += "; this host does not support value flags, segments or extended rules: upgrade it or use another host"
@@ -69,7 +76,18 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 		warnAboutRouting(a, old, now, reply.Config.Endpoints)
 		warnAboutXDS(a, reply.Warnings, key)
 	}
-	return now, a.Print(now, func() []string { return a.Style().Flags([]*donav1.FlagRule{now}, nil) })
+	var details []string
+	if request.Info != nil { // the connection may have moved to an older host
+		detail, err := flagDetail(c, "the description, owner and server-only setting may not be stored", service, key)
+		if err != nil {
+			return nil, err
+		}
+		if !proto.Equal(detail.GetInfo(), request.Info) {
+			return nil, cliapp.Failf("ABORTED", "%s was set, but its description, owner or server-only setting is not as requested; try again", flagrule.Describe(key))
+		}
+		details = a.Style().FlagDetails(detail)
+	}
+	return now, a.Print(now, func() []string { return append(a.Style().Flags([]*donav1.FlagRule{now}, nil), details...) })
 }
 
 func findFlag(flags []*donav1.FlagRule, key string) *donav1.FlagRule {
@@ -79,53 +97,72 @@ func findFlag(flags []*donav1.FlagRule, key string) *donav1.FlagRule {
 	return nil
 }
 
-// flagDeleteCommand deletes a flag or a segment, whose key starts with prefix.
-func flagDeleteCommand(a *cliapp.App, noun, prefix string) *cobra.Command {
-	var expected uint64
-	cmd := &cobra.Command{
-		Use:   "delete SERVICE " + strings.ToUpper(noun),
-		Short: "Delete a " + noun,
-		Args:  cliapp.Args("SERVICE", strings.ToUpper(noun)),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			request := &donav1.SetFlagRequest{
-				Rule:   &donav1.FlagRule{Service: args[0], Flag: prefix + args[1]},
-				Delete: true, ExpectedVersion: expected,
-			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-				return cliapp.CallAndPrint(c, noun+" "+args[1], c.Control.SetFlag, request, func(*donav1.Empty) []string {
-					return []string{fmt.Sprintf("deleted %s %s of %s", noun, args[1], args[0])}
-				})
-			})
-		},
-	}
-	cmd.Flags().Uint64Var(&expected, "expected-version", 0, "delete only if the "+noun+" has this version")
+func deleteCommand(a *cliapp.App, s subject) *cobra.Command {
+	request := &donav1.SetFlagRequest{Delete: true}
+	cmd := s.command(a, "delete", "Delete a %s", func(c *cliapp.Conn, service, key string) error {
+		if err := checkReason(c, service, request.Reason); err != nil {
+			return err
+		}
+		request.Rule = &donav1.FlagRule{Service: service, Flag: key}
+		return cliapp.CallAndPrint(c, flagrule.Describe(key), c.Control.SetFlag, request, func(*donav1.Empty) []string {
+			return []string{"deleted " + flagrule.Describe(key) + " of " + service}
+		})
+	})
+	cmd.Flags().Uint64Var(&request.ExpectedVersion, "expected-version", 0, "delete only if the "+string(s)+" has this version")
+	reasonFlag(cmd, &request.Reason)
 	return cmd
 }
 
-func flagListCommand(a *cliapp.App) *cobra.Command {
+// listCommand lists the segments, or the flags together with the segments.
+func listCommand(a *cliapp.App, s subject) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list SERVICE",
-		Short: "List the flags of a service",
+		Short: "List the " + string(s) + "s of a service, with their owners and last use",
 		Args:  cliapp.Args("SERVICE"),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
 			reply, err := c.Status(args[0])
 			if err != nil {
 				return err
 			}
-			config := reply.GetConfig()
-			for _, f := range config.GetFlags() {
+			details, err := flagDetails(c, "list", args[0])
+			if err != nil && !cliapp.HasKind(err, "UNIMPLEMENTED") {
+				return err
+			}
+			flags, exposures := reply.GetConfig().GetFlags(), reply.GetExposures()
+			if s == "segment" {
+				flags, exposures = slices.DeleteFunc(flags, func(f *donav1.FlagRule) bool { return !flagrule.IsSegment(f) }), nil
+			}
+			details = slices.DeleteFunc(details, func(d *donav1.FlagDetail) bool { return findFlag(flags, d.Flag) == nil })
+			for _, f := range flags {
 				warnAboutDefinition(a, f)
 			}
-			only := &donav1.StatusReply{
-				Config:    &donav1.ConfigSnapshot{Service: config.GetService(), Version: config.GetVersion(), Flags: config.GetFlags()},
-				Exposures: reply.GetExposures(),
+			switch {
+			case a.JSON:
+				config := &donav1.ConfigSnapshot{Service: args[0], Version: reply.GetConfig().GetVersion(), Flags: flags}
+				return printMerged(a, &donav1.StatusReply{Config: config, Exposures: exposures}, &donav1.ListFlagsReply{Flags: details})
+			case len(flags) == 0:
+				return a.PrintLines(args[0] + " has no " + string(s) + "s")
 			}
-			return a.Print(only, func() []string {
-				if len(config.GetFlags()) == 0 {
-					return []string{render.Clean(args[0]) + " has no flags"}
-				}
-				return a.Style().Flags(config.GetFlags(), reply.GetExposures())
-			})
+			return a.PrintLines(append(a.Style().Flags(flags, exposures), a.Style().FlagDetails(details...)...)...)
 		}),
 	}
+}
+
+// printMerged prints the fields of several messages as one JSON object.
+func printMerged(a *cliapp.App, messages ...proto.Message) error {
+	var fields [][]byte
+	for _, m := range messages {
+		object, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+		if err != nil {
+			return cliapp.Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
+		}
+		if proto.Size(m) > 0 {
+			fields = append(fields, object[1:len(object)-1])
+		}
+	}
+	var line bytes.Buffer
+	if err := json.Compact(&line, fmt.Appendf(nil, "{%s}", bytes.Join(fields, []byte(",")))); err != nil {
+		return err
+	}
+	return a.PrintLines(line.String())
 }

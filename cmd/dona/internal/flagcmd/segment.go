@@ -1,27 +1,23 @@
 package flagcmd
 
 import (
-	"slices"
-
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/idlist"
-	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func segmentCommand(a *cliapp.App) *cobra.Command {
-	return cliapp.Group("segment", "Manage audiences that the flags of a service share",
-		segmentSetCommand(a), flagDeleteCommand(a, "segment", flagrule.SegmentPrefix), segmentListCommand(a))
+	return cliapp.Group("segment", "Manage audiences that the flags of a service share", append(sharedCommands(a, "segment"), segmentSetCommand(a))...)
 }
 
 func segmentSetCommand(a *cliapp.App) *cobra.Command {
 	var match []string
 	var empty bool
-	var expected uint64
+	var o writeOptions
 	cmd := &cobra.Command{
 		Use:   "set SERVICE SEGMENT",
 		Short: "Create or replace a segment",
@@ -33,8 +29,9 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 ` + conditionHelp,
 		Args: cliapp.Args("SERVICE", "SEGMENT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if empty == (len(match) > 0) {
-				return cliapp.Usagef("specify either --match or --no-match")
+			keepRules, errNoRules := !empty && len(match) == 0, cliapp.Usagef("specify either --match or --no-match")
+			if empty && len(match) > 0 || keepRules && !o.setsInfo() {
+				return errNoRules
 			}
 			var rules []*donav1.TargetingRule
 			for _, text := range match {
@@ -46,9 +43,14 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				_, err := setFlag(a, c, args[0], flagrule.SegmentPrefix+args[1], func(f *donav1.FlagRule, all []*donav1.FlagRule) error {
+					if keepRules && f.Version == 0 {
+						return errNoRules
+					} else if keepRules {
+						return nil
+					}
 					f.Type, f.Targeting = donav1.FlagType_FLAG_TYPE_SEGMENT, rules
 					return resolveReferences(f, all)
-				}, expected)
+				}, &o)
 				return err
 			})
 		},
@@ -56,29 +58,6 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 	fl := cmd.Flags()
 	fl.StringArrayVar(&match, "match", nil, `conditions joined by "and"; may be repeated`)
 	fl.BoolVar(&empty, "no-match", false, "make the segment empty")
-	fl.Uint64Var(&expected, "expected-version", 0, "update only if the segment has this version")
+	o.register(cmd, "segment")
 	return cmd
-}
-
-func segmentListCommand(a *cliapp.App) *cobra.Command {
-	return &cobra.Command{
-		Use:   "list SERVICE",
-		Short: "List the segments of a service",
-		Args:  cliapp.Args("SERVICE"),
-		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-			reply, err := c.Status(args[0])
-			if err != nil {
-				return err
-			}
-			config := reply.GetConfig()
-			segments := slices.DeleteFunc(config.GetFlags(), func(f *donav1.FlagRule) bool { return !flagrule.IsSegment(f) })
-			only := &donav1.StatusReply{Config: &donav1.ConfigSnapshot{Service: args[0], Version: config.GetVersion(), Flags: segments}}
-			return a.Print(only, func() []string {
-				if len(segments) == 0 {
-					return []string{render.Clean(args[0]) + " has no segments"}
-				}
-				return a.Style().Flags(segments, nil)
-			})
-		}),
-	}
 }

@@ -19,9 +19,8 @@ type flagOptions struct {
 	kind, percent, variant, value, fallback string
 	match, require, define, undefine        []string
 	noMatch, noRequire, noDefault, disabled bool
-	expected                                uint64
+	writeOptions
 
-	changed       func(option string) bool
 	points        uint32
 	targeting     []*donav1.TargetingRule
 	prerequisites []*donav1.Condition
@@ -58,12 +57,11 @@ Each --match is a rule, "CONDITIONS -> RESULT". RESULT is a value, a variant or
 all existing rules. ` + conditionHelp,
 		Args: cliapp.Args("SERVICE", "FLAG"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.changed = cmd.Flags().Changed
 			if err := o.parse(a); err != nil {
 				return err
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-				now, err := setFlag(a, c, args[0], args[1], o.apply, o.expected)
+				now, err := setFlag(a, c, args[0], args[1], o.apply, &o.writeOptions)
 				if err == nil && o.changed("value") && !o.changed("percent") && now.RolloutPercent+now.RolloutFraction == 0 {
 					a.Warnf("--value has no effect at 0%%; add --percent, or set --default")
 				}
@@ -85,7 +83,7 @@ all existing rules. ` + conditionHelp,
 	fl.StringArrayVar(&o.require, "require", nil, "a prerequisite of all rules and the percentage, such as 'flag(NAME)'; may be repeated")
 	fl.BoolVar(&o.noRequire, "no-require", false, "remove the prerequisites")
 	fl.BoolVar(&o.disabled, "disabled", false, "kill switch: route nothing, or serve the default; --disabled=false re-enables the flag")
-	fl.Uint64Var(&o.expected, "expected-version", 0, "update only if the flag has this version")
+	o.register(cmd, "flag")
 	return cmd
 }
 

@@ -1,0 +1,67 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+// maxContextLine limits an unchanged line of a definition, which may be a long list.
+const maxContextLine = 200
+
+// FlagChanges shows each change of a flag, with the difference that it made.
+func (s Style) FlagChanges(changes ...*donav1.FlagChange) (lines []string) {
+	for _, c := range changes {
+		heading := fmt.Sprintf("change %d: %s by %s at %s", c.Number, cmp.Or(c.Action, "unknown"), cmp.Or(c.Actor, "unknown"), when(c.UnixMs/1000))
+		var details []string
+		if c.Reason != "" {
+			details = append(details, "  reason: "+c.Reason)
+		}
+		for _, note := range c.Notes {
+			details = append(details, "  note: "+note)
+		}
+		if c.Before != c.After {
+			details = append(details, lineDiff(c.Before, c.After)...)
+		} else if c.After != "" {
+			details = append(details, "  note: the difference cannot be shown")
+		}
+		lines = append(lines, "", s.Bold(Clean(heading)))
+		for _, line := range details {
+			if strings.HasPrefix(line, "      ") && len(line) > maxContextLine {
+				line = fmt.Sprintf("%.*s...", maxContextLine, line)
+			}
+			lines = append(lines, Clean(line))
+		}
+	}
+	return lines[min(1, len(lines)):]
+}
+
+// FlagDetails draws the owner and use of flags and segments, after a blank line.
+func (s Style) FlagDetails(details ...*donav1.FlagDetail) []string {
+	if len(details) == 0 {
+		return nil
+	}
+	at := func(unixMS int64, otherwise string) string {
+		if unixMS == 0 {
+			return otherwise
+		}
+		return when(unixMS / 1000)
+	}
+	t := &table{right: columns(5)}
+	t.add("NAME", "OWNER", "SERVER ONLY", "CHANGED", "LAST USE", "TYPE ERRORS", "DESCRIPTION")
+	for _, d := range details {
+		serverOnly := "no"
+		if d.Info.GetServerOnly() {
+			serverOnly = "yes"
+		} else if strings.HasPrefix(d.Flag, flagrule.SegmentPrefix) {
+			serverOnly = "-"
+		}
+		t.add(Clean(d.Flag), dash(d.Info.GetOwner()), serverOnly, at(d.ChangedUnixMs, "unknown"), at(d.LastUsedUnixMs, "none reported"),
+			strconv.FormatUint(d.TypeErrors, 10), dash(strings.Join(strings.Fields(d.Info.GetDescription()), " ")))
+	}
+	return append([]string{""}, t.lines(s)...)
+}
