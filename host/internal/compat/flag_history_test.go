@@ -1,0 +1,87 @@
+//go:build compat
+
+package compat
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+func TestFlagHistoryAcrossVersions(t *testing.T) { eachRelease(t, testFlagHistoryAcrossVersions) }
+
+func testFlagHistoryAcrossVersions(t *testing.T, released version) {
+	t.Run("redis", func(t *testing.T) {
+		t.Parallel()
+		checkFlagHistory(newDeployment(t, released, "redis://"+redistest.Start(t, redistest.Safe...).Addr), released, func(*deployment) {})
+	})
+	t.Run("embedded and restored", func(t *testing.T) {
+		t.Parallel()
+		checkFlagHistory(newDeployment(t, released, "embedded"), released, func(d *deployment) {
+			d.dona("store backup backup.db")
+			d.stopHost()
+			must(t, os.Rename(d.path("host/data"), d.path("lost")))
+			d.dona("store restore backup.db --data-dir host/data")
+			for _, key := range []string{"ca", "attestation.key", "attestation.pem"} {
+				must(t, os.Rename(d.path("lost/"+key), d.path("host/data/"+key)))
+			}
+			d.startHost(current)
+		})
+	})
+}
+
+func checkFlagHistory(d *deployment, released version, restore func(*deployment)) {
+	t := d.t
+	expectCountry := func(want string) {
+		t.Helper()
+		if flags := d.status().GetConfig().GetFlags(); len(flags) != 1 || flags[0].Targeting[0].Values[0] != want {
+			t.Fatalf("flags: %v, want one for %s", flags, want)
+		}
+	}
+	d.cli = current
+	d.startHost(released)
+	d.dona("flag set checkout dark --match", "country in CH -> v2")
+	d.dona("flag list checkout")
+	for _, command := range []string{
+		"set checkout dark --no-match --server-only", "set checkout dark --no-match --reason why", "delete checkout dark --reason why", "history checkout dark", "revert checkout dark",
+	} {
+		if _, err := d.run(current.program("dona"), strings.Fields("--timeout=1m flag "+command)...); err == nil || !strings.Contains(err.Error(), "does not support") {
+			t.Errorf("flag %s against the released host: %v", command, err)
+		}
+	}
+	expectCountry("CH")
+
+	d.stopHost()
+	d.startHost(current)
+	d.dona("flag set checkout dark --server-only --match", "country in DE -> v2")
+	d.cli = released
+	d.dona("flag set checkout dark --match", "country in FR -> v2")
+	d.cli = current
+	restore(d)
+	changes := query(d, &donav1.ListFlagChangesReply{}, "flag history checkout dark").Changes
+	if len(changes) != 2 || !strings.Contains(changes[0].After, "server_only: true") || !strings.Contains(changes[1].Before, "in CH") {
+		t.Errorf("changes: %v", changes)
+	}
+	d.dona("flag revert checkout dark --to 0")
+	expectCountry("CH")
+	d.dona("flag delete-history checkout dark --reason privacy")
+	d.dona("flag set checkout dark --match", "country in IT -> v2")
+	d.dona("attest fetch checkout --out report")
+	d.cli = released
+	d.verifyAttestation("report")
+
+	// The released host accepts the new records. Its change has no history, but can be undone.
+	d.stopHost()
+	d.startHost(released)
+	d.dona("store check")
+	d.dona("flag set checkout dark --match", "country in ES -> v2")
+	d.stopHost()
+	d.startHost(current)
+	d.cli = current
+	d.dona("flag revert checkout dark")
+	expectCountry("IT")
+	d.dona("store check")
+}
