@@ -1,6 +1,6 @@
 // Package apply configures services from YAML files. It parses each document, compares it with
 // the store, expresses the difference as the requests of the individual RPCs, and runs those
-// in one transaction per service. host/api calls it.
+// in one transaction per service. host/api calls it, and host/fsck for files alone.
 package apply
 
 import (
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -151,9 +152,17 @@ func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.F
 	if problems = problemsOf(docs); len(problems) > 0 {
 		return nil, problems, nil
 	}
+	declared := func(name string) bool {
+		return slices.ContainsFunc(docs, func(d *document) bool { return d.service == name })
+	}
 	for name := range r.request.ExpectedRevisions {
-		if !slices.ContainsFunc(docs, func(d *document) bool { return d.service == name }) {
+		if !declared(name) {
 			return nil, nil, refusal.Field("expected_revisions", "names %s, which is not in the files", limits.Quote(name))
+		}
+	}
+	for _, entry := range r.request.Enable {
+		if name, flag, _ := strings.Cut(entry, "/"); !declared(name) || limits.Name(flag) != nil {
+			return nil, nil, refusal.Field("enable", "must be SERVICE/FLAG with a service in the files, got %s", limits.QuoteOrEmpty(entry))
 		}
 	}
 	return plans, nil, nil

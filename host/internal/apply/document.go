@@ -32,7 +32,7 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 	budget := yamldoc.NewBudget()
 	for _, f := range files {
 		roots, p := yamldoc.ParseAll([]byte(f.Content), budget)
-		if p == nil && len(roots) == 0 {
+		if p == nil && len(roots) == 0 && !strings.Contains(f.Content, "#") { // probably truncated
 			p = &yamldoc.Problem{Line: 1, Column: 1, Text: "is empty; expected service: NAME"}
 		}
 		if p != nil {
@@ -53,6 +53,11 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 			}
 			docs = append(docs, d)
 		}
+	}
+	if len(docs) == 0 {
+		docs = append(docs, &document{spec: newSpec(), problems: []*donav1.FileProblem{
+			{File: files[0].Name, Line: 1, Column: 1, Message: "no file defines a service; expected service: NAME"},
+		}})
 	}
 	rejectDuplicates(docs)
 	return docs, nil
@@ -182,7 +187,7 @@ var fileTerms = strings.NewReplacer("max_latency_ms", "max_latency", "max_error_
 
 // renamed maps the fields of RPC requests to keys of the file. "" means the setting itself.
 var renamed = map[string]string{
-	"rule": "", "targeting": "match", "prerequisites": "require", "default_variant": "default", "rollout_variant": "variant",
+	"rule": "", "info": "", "targeting": "match", "prerequisites": "require", "default_variant": "default", "rollout_variant": "variant",
 	"strategy": "plugin", "strategy_config": "config", "probe": "plugin", "probe_config": "config", "hold_new_variants": "",
 	"basis_points": "percent", "interval_seconds": "interval", "initial_delay_seconds": "initial_delay",
 	"no_max_value": "", "canary_variant": "", "stable_variant": "the stable variant",

@@ -102,6 +102,7 @@ func (t *transaction) write(ctx context.Context) error {
 	var hold *step // goes last, as it may need the weights of the new rollout
 	for _, s := range t.steps {
 		if req, ok := s.request.(*donav1.SetFlagRequest); ok {
+			req.Reason = t.request.Reason
 			flags = append(flags, req)
 		} else if strings.Join(s.keys, ".") == holdPath {
 			hold = &s

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -23,6 +22,7 @@ type plan struct {
 	doc    *document
 	base   *state
 	prune  bool
+	kept   []string // paths that the document omits, without prune
 	steps  []step
 	start  *rollout.Prepared
 	revert *donav1.StartRolloutRequest // to a standby variant
@@ -88,71 +88,6 @@ func (p *plan) change(path string) *donav1.SettingChange {
 	return nil
 }
 
-// resolveFlags returns the document's spec with flags that are ready to store, and
-// validates the references that the service will have afterwards.
-func (p *plan) resolveFlags() *spec {
-	want, final, invalid := *p.doc.spec, map[string]*donav1.FlagRule{}, map[string]bool{}
-	disabled := map[string]bool{}
-	for _, f := range p.base.flags {
-		if disabled[f.Flag] = f.Disabled; !p.prune {
-			final[f.Flag] = f
-		}
-	}
-	var declared []*donav1.FlagRule
-	complete := func(prefix string, kind donav1.FlagType, source map[string]*flag) map[string]*flag {
-		flags := map[string]*flag{}
-		for _, name := range slices.Sorted(maps.Keys(source)) {
-			key := prefix + name
-			if source[name] == nil { // a placeholder avoids follow-up errors
-				final[key], invalid[key] = &donav1.FlagRule{Flag: key, Type: kind}, true
-				continue
-			}
-			f := copyFlag(&source[name].FlagRule, nil)
-			if f.Service, f.Flag = want.service, key; disabled[key] && !source[name].setsDisabled {
-				f.Disabled = true
-				p.warn("flag %s stays disabled; set disabled: false to enable it", name)
-			}
-			flagrule.Mark(&f.FlagRule)
-			flags[name], final[key], declared = f, &f.FlagRule, append(declared, &f.FlagRule)
-		}
-		return flags
-	}
-	want.segments = complete(flagrule.SegmentPrefix, donav1.FlagType_FLAG_TYPE_SEGMENT, want.segments)
-	want.flags = complete("", donav1.FlagType_FLAG_TYPE_UNSPECIFIED, want.flags)
-	for _, f := range declared {
-		for _, c := range flagrule.AllConditions(f) {
-			err := flagrule.ResolveReference(c, final[c.GetFlag()])
-			if err != nil && !invalid[c.GetFlag()] && !p.base.refers(f.Flag, c.GetFlag()) {
-				p.doc.reportf(flagKeys(f.Flag), "%v", err)
-			}
-		}
-	}
-	before, after := flagrule.NewGraph(p.base.flags), flagrule.NewGraph(slices.Collect(maps.Values(final)))
-	for _, key := range slices.Sorted(maps.Keys(final)) {
-		// An error that the service already has blocks nothing.
-		if err := after.Check(key); err != nil && fmt.Sprint(before.Check(key)) != err.Error() {
-			p.doc.reportf(flagKeys(key), "%v", err)
-		}
-	}
-	return &want
-}
-
-// refers reports whether a stored flag has the condition flag(target) without other values.
-func (s *state) refers(key, target string) bool {
-	return slices.ContainsFunc(s.flags, func(f *donav1.FlagRule) bool {
-		return f.Flag == key && slices.ContainsFunc(flagrule.AllConditions(f), func(c *donav1.Condition) bool {
-			return c.GetFlag() == target && slices.Equal(c.Values, []string{"true"})
-		})
-	})
-}
-
-func flagKeys(key string) []string {
-	if name, ok := strings.CutPrefix(key, flagrule.SegmentPrefix); ok {
-		return []string{"segments", name}
-	}
-	return []string{"flags", key}
-}
-
 // compare adds the changes and their steps. Deletions come first, to free capacity.
 func (p *plan) compare(stored, desired *spec) {
 	have, want := stored.settings(), desired.settings()
@@ -163,7 +98,6 @@ func (p *plan) compare(stored, desired *spec) {
 		p.warnAboutFlag(want[path].flag())
 		p.result.Changes = append(p.result.Changes, c)
 	}
-	var kept []string
 	for _, path := range have.paths() {
 		switch {
 		case want[path] != nil || have[path].isDefault():
@@ -171,11 +105,11 @@ func (p *plan) compare(stored, desired *spec) {
 			record(path, "delete")
 			p.steps = append(p.steps, step{[]string{path}, have[path].unset})
 		default:
-			kept = append(kept, path)
+			p.kept = append(p.kept, path)
 		}
 	}
-	if len(kept) > 0 {
-		p.warn("not in the file, and kept without --prune: %s", summarize(kept))
+	if len(p.kept) > 0 {
+		p.warn("not in the file, and kept without --prune: %s", summarize(p.kept))
 	}
 	// A read-only comparison with a stored secret would let the caller guess it.
 	compareSecrets := p.caller.Admin || !p.dryRun

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"go.yaml.in/yaml/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/limits"
@@ -22,13 +23,17 @@ const maxFlagValues = 128
 // flag is a flag or a segment.
 type flag struct {
 	donav1.FlagRule
-	info         donav1.FlagInfo
-	setsDisabled bool // the file has the key
+	info   donav1.FlagInfo
+	others []*donav1.FlagRule // of the service, to write the values that conditions refer to
+
+	source          strict.Value // the mapping in the file
+	misleadingNames bool         // the file allows them
 }
 
 // RenderFlag returns a flag or segment as a service file has it below its name, in YAML
-// and in JSON. info may be nil. Both results are empty if rule is nil.
-func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON string) {
+// and in JSON. info may be nil. Both results are empty if rule is nil. Without the other
+// flags of the service, a condition shows the generated name of another flag's value.
+func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo, others ...*donav1.FlagRule) (asYAML, asJSON string) {
 	if rule == nil {
 		return "", ""
 	}
@@ -36,7 +41,7 @@ func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON st
 	if flagrule.IsSegment(rule) {
 		bind = segmentCodec
 	}
-	c := bind(copyFlag(rule, info))
+	c := bind(copyFlag(rule, info, others))
 	return render(c), encodeJSON(jsonValue(c.write()))
 }
 
@@ -47,12 +52,19 @@ func (f *flag) infoFields() []field {
 	}
 }
 
-// checkFlag validates a definition before its name and service are known.
-func checkFlag(f *donav1.FlagRule) error {
+// checkFlag validates a definition before its name and service are known, and before the
+// values in its flag(NAME) conditions are resolved to names.
+func checkFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) error {
+	f := proto.CloneOf(rule)
 	if f.Service, f.Flag = "service", "flag"; flagrule.IsSegment(f) {
 		f.Flag = flagrule.SegmentPrefix + f.Flag
 	}
-	return service.CheckFlag(&donav1.SetFlagRequest{Rule: f})
+	for _, c := range flagrule.AllConditions(f) {
+		for i := 0; c.GetFlag() != "" && i < len(c.Values); i++ {
+			c.Values[i] = flagrule.ImplicitName(c.Values[i])
+		}
+	}
+	return service.CheckFlag(&donav1.SetFlagRequest{Rule: f, Info: info})
 }
 
 // ruleCodec binds a rule in the syntax of dona flag set --match.
@@ -64,7 +76,7 @@ func ruleCodec(p **donav1.TargetingRule, parse func(string) (*donav1.TargetingRu
 		var invalid *refusal.Error
 		t := *p
 		tests := &donav1.TargetingRule{Attribute: t.Attribute, Operator: t.Operator, Values: t.Values, Conditions: t.Conditions, Variant: "any"}
-		if errors.As(checkFlag(&donav1.FlagRule{Targeting: []*donav1.TargetingRule{tests}}), &invalid) {
+		if errors.As(checkFlag(&donav1.FlagRule{Targeting: []*donav1.TargetingRule{tests}}, nil), &invalid) {
 			return errors.New(lastKey(fileKeys(invalid.Field)) + " " + invalid.Text)
 		}
 		return nil
@@ -102,11 +114,12 @@ func conditionsCodec(p **donav1.TargetingRule) codec {
 }
 
 func segmentCodec(f *flag) codec {
+	match := f.inlineRules(f.Targeting, nil)
 	return object(append(f.infoFields(),
-		field{"match", rules(&f.Targeting, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
+		field{"match", rules(&match, conditionsCodec), "Conditions, such as: email ends_with @example.com. Any item may match."},
 	)).then(func(v strict.Value) {
-		f.Type = donav1.FlagType_FLAG_TYPE_SEGMENT
-		reject(v, checkFlag(&f.FlagRule))
+		f.Type, f.Targeting, f.source = donav1.FlagType_FLAG_TYPE_SEGMENT, match, v
+		reject(v, checkFlag(&f.FlagRule, &f.info))
 	})
 }
 
@@ -140,9 +153,11 @@ type flagForm struct {
 	values          map[string]*literal
 	fallback, value *literal
 	noDefault       bool
+	allowUnnamed    bool
+	misleading      bool
 	variant         string
 	points          uint32
-	require         []*donav1.TargetingRule
+	require, match  []*donav1.TargetingRule
 }
 
 func formOf(f *flag) *flagForm {
@@ -150,25 +165,26 @@ func formOf(f *flag) *flagForm {
 	for _, c := range f.Prerequisites {
 		form.require = append(form.require, &donav1.TargetingRule{Conditions: []*donav1.Condition{c}})
 	}
+	inline := inlineValues(&f.FlagRule)
+	form.require, form.match = f.inlineRules(form.require, nil), f.inlineRules(f.Targeting, inline)
 	if flagrule.Routes(&f.FlagRule) {
 		form.variant = f.RolloutVariant
 		return form
 	}
-	plainBool := f.Type == donav1.FlagType_FLAG_TYPE_BOOL && len(f.Values) == 2
 	for _, v := range f.Values {
-		form.values[v.Variant] = &literal{value: decodeJSON(v.Json)}
-		plainBool = plainBool && v.Variant == encodeJSON(form.values[v.Variant].value)
+		if inline[v.Variant] == nil {
+			form.values[v.Variant] = &literal{value: decodeJSON(v.Json)}
+		}
+		form.misleading = form.misleading || flagrule.CheckValueName(&f.FlagRule, v.Variant) != nil
 	}
 	reference := func(variant string) *literal {
-		if plainBool || variant == "" {
-			return form.values[variant]
+		if variant == "" {
+			return nil
 		}
-		return &literal{value: variant}
+		return cmp.Or(inline[variant], &literal{value: variant})
 	}
 	form.fallback, form.value, form.noDefault = reference(f.DefaultVariant), reference(f.RolloutVariant), f.DefaultVariant == ""
-	if plainBool {
-		clear(form.values)
-	}
+	form.allowUnnamed = len(inline) > 0 && slices.ContainsFunc(f.Values, isNamed)
 	return form
 }
 
@@ -177,21 +193,23 @@ func flagCodec(target *flag) codec {
 	c := object(append(f.infoFields(), []field{
 		{"server_only", boolean(&f.info.ServerOnly), "Hide the flag from the OFREP tokens of browsers. If omitted, it keeps its state, even with --prune."},
 		{"type", enum(&f.Type, "routing", "bool", "string", "number", "json"), "A routing flag (the default) selects endpoints. The other types return a value."},
-		{"values", named(f.values, maxFlagValues, literalCodec), "Named values. If present, the flag can serve only these."},
+		{"values", named(f.values, maxFlagValues, literalCodec), "Named values. The flag can serve only these, unless allow_unnamed is set or each is named after itself."},
+		{"allow_unnamed", boolean(&f.allowUnnamed), "Also accept values that are not listed in values."},
+		{"misleading_names", boolean(&f.misleading), "Accept a name that reads as a different value. Export sets it for a flag that has one."},
 		{"default", optional(&f.fallback, literalCodec).with(notNull), "Value served if nothing matches or the flag is disabled. Default for bool: false."},
 		{"no_default", boolean(&f.noDefault), "Use the default in the caller's code."},
 		{"require", rules(&f.require, conditionsCodec).with(notNull), "Prerequisites, such as: flag(new-ui). All must match."},
-		{"match", rules(&f.Targeting, targetingCodec), "Targeting rules, as in dona flag set --match. The first match wins."},
+		{"match", rules(&f.match, targetingCodec), "Targeting rules, as in dona flag set --match. The first match wins."},
 		{"percent", percentage(&f.points).with(notNull), "Share of the remaining users that get variant or value."},
 		{"variant", text(&f.variant, limits.Name), "Routing flags: the variant for percent."},
-		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: the opposite of default."},
-		{"disabled", boolean(&f.Disabled).then(func(strict.Value) { f.setsDisabled = true }), "Kill switch. If omitted, it keeps its state, even with --prune."},
+		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: true, unless default is true."},
+		{"disabled", boolean(&f.Disabled), "Kill switch. A disabled flag stays off until you apply with --enable."},
 	}...))
 	readKeys := c.read
 	c.read = func(v strict.Value) {
 		valid := v.Valid(readKeys)
 		if f.Type >= 0 && v.Valid(f.resolve) && valid {
-			reject(v, checkFlag(&f.FlagRule))
+			reject(v, checkFlag(&f.FlagRule, &f.info))
 		}
 	}
 	return c
@@ -200,6 +218,7 @@ func flagCodec(target *flag) codec {
 // resolve completes the FlagRule from the keys that were valid.
 func (f *flagForm) resolve(v strict.Value) {
 	f.RolloutPercent, f.RolloutFraction, f.RolloutVariant = f.points/100, f.points%100, f.variant
+	f.Targeting, f.source, f.misleadingNames = f.match, v, f.misleading
 	for _, t := range f.require {
 		f.Prerequisites = append(f.Prerequisites, t.GetConditions()...)
 	}
@@ -209,7 +228,7 @@ func (f *flagForm) resolve(v strict.Value) {
 		f.resolveResults(v)
 		return
 	}
-	for _, key := range []string{"values", "default", "no_default", "value"} {
+	for _, key := range []string{"values", "allow_unnamed", "misleading_names", "default", "no_default", "value"} {
 		if has(v, key) {
 			locate(v, key).Refuse("applies only to value flags; set type to bool, string, number or json")
 		}
@@ -233,6 +252,7 @@ func (f *flagForm) defineValues() {
 		}
 		f.Values = append(f.Values, value)
 	}
+	f.allowUnnamed = f.allowUnnamed || !slices.ContainsFunc(f.Values, isNamed)
 }
 
 // fits rejects a list or mapping in a flag that is not JSON.
@@ -249,8 +269,8 @@ func (f *flagForm) use(at strict.Value, text string) string {
 	value, err := flagrule.ResolveValue(&f.FlagRule, text)
 	switch {
 	case err == nil && slices.Contains(f.Values, value):
-	case len(f.values) > 0:
-		at.Refuse("%s is not among the flag's values", limits.Quote(text))
+	case !f.allowUnnamed:
+		at.Refuse("%s is not among the flag's values; add it to values, or set allow_unnamed: true", limits.Quote(text))
 	case err != nil:
 		at.Refuse("the value %v, got %s", err, limits.QuoteOrEmpty(text))
 	default:

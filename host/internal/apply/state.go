@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -22,6 +23,7 @@ type state struct {
 	exists   bool
 	policy   *donav1.ServicePolicy
 	flags    []*donav1.FlagRule
+	infos    map[string]*donav1.FlagInfo
 	ingress  []*donav1.Ingress
 	sharing  *donav1.SharedService
 	template *donav1.StartRolloutRequest
@@ -44,7 +46,7 @@ func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 func equal[M proto.Message](a, b M) bool { return proto.Equal(a, b) }
 
 func (s *state) equal(o *state) bool {
-	return s.exists == o.exists && equal(s.policy, o.policy) && slices.EqualFunc(s.flags, o.flags, equal) &&
+	return s.exists == o.exists && equal(s.policy, o.policy) && slices.EqualFunc(s.flags, o.flags, equal) && maps.EqualFunc(s.infos, o.infos, equal) &&
 		slices.EqualFunc(s.ingress, o.ingress, equal) && equal(s.sharing, o.sharing) && equal(s.template, o.template) && s.traffic.equal(o.traffic)
 }
 
@@ -71,17 +73,21 @@ func (s *state) spec() *spec {
 		out.auditPerBatch = &p.AuditPerBatch
 	}
 	for _, rule := range s.flags {
-		if name, ok := strings.CutPrefix(rule.Flag, flagrule.SegmentPrefix); ok {
-			out.segments[name] = copyFlag(rule, nil)
-		} else {
-			out.flags[name] = copyFlag(rule, nil)
-		}
+		out.addFlag(copyFlag(rule, s.infos[rule.Flag], s.flags))
 	}
 	return out
 }
 
-func copyFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) *flag {
-	f := &flag{}
+func (s *spec) addFlag(f *flag) {
+	if name, ok := strings.CutPrefix(f.Flag, flagrule.SegmentPrefix); ok {
+		s.segments[name] = f
+	} else {
+		s.flags[name] = f
+	}
+}
+
+func copyFlag(rule *donav1.FlagRule, info *donav1.FlagInfo, others []*donav1.FlagRule) *flag {
+	f := &flag{others: others}
 	proto.Merge(&f.FlagRule, rule)
 	proto.Merge(&f.info, info)
 	return f

@@ -69,10 +69,50 @@ func ResolveValue(f *donav1.FlagRule, text string) (*donav1.FlagValue, error) {
 		return f.Values[i], nil
 	}
 	encoded, err := EncodeValue(f.Type, text)
-	if i := slices.IndexFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Json == encoded }); i >= 0 {
+	canonical := Canonical(encoded)
+	if i := slices.IndexFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Json == encoded || v.Json == canonical }); i >= 0 {
 		return f.Values[i], err
 	}
 	return &donav1.FlagValue{Variant: ImplicitName(encoded), Json: encoded}, err
+}
+
+// Canonical sorts the keys of a JSON value and normalizes its spacing and escapes.
+// Numbers keep their digits. Invalid JSON is returned as it is.
+func Canonical(encoded string) string {
+	var value any
+	var out strings.Builder
+	decoder, encoder := json.NewDecoder(strings.NewReader(encoded)), json.NewEncoder(&out)
+	decoder.UseNumber()
+	encoder.SetEscapeHTML(false)
+	if decoder.Decode(&value) != nil || encoder.Encode(value) != nil {
+		return encoded
+	}
+	return strings.TrimSpace(out.String())
+}
+
+// CheckValueName returns an error if name is the name of one of f's values and reads as a
+// different value, as in 20=25. Any name reads as a string, so a string flag is checked
+// only against its own values. f may be nil.
+func CheckValueName(f *donav1.FlagRule, name string) error {
+	i := slices.IndexFunc(f.GetValues(), func(v *donav1.FlagValue) bool { return v.Variant == name })
+	literal, err := EncodeValue(f.GetType(), name)
+	if i < 0 || err != nil {
+		return nil
+	}
+	actual := Canonical(f.Values[i].Json)
+	misleading := literal != actual
+	switch f.Type {
+	case donav1.FlagType_FLAG_TYPE_STRING:
+		misleading = misleading && slices.ContainsFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Json == literal })
+	case donav1.FlagType_FLAG_TYPE_NUMBER: // 1.0 is 1
+		a, _ := strconv.ParseFloat(literal, 64)
+		b, _ := strconv.ParseFloat(actual, 64)
+		misleading = a != b
+	}
+	if misleading {
+		return fmt.Errorf("the name %s reads as a value but stands for %.60s", name, actual)
+	}
+	return nil
 }
 
 // UnquoteResult returns the name or value that follows the arrow in a value flag's rule.

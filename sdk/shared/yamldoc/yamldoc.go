@@ -87,6 +87,7 @@ var (
 	// For these errors the parser reports the start of the enclosing block or value.
 	misplaced    = regexp.MustCompile(`expected key|'-' indicator|tab character`)
 	tabIndent    = regexp.MustCompile(`^[ -]*\t`)
+	leadingAt    = regexp.MustCompile(`^[ -]*@|^.*?(?:: +|[\[,] *)@`)
 	noBreakSpace = regexp.MustCompile(`^[ -]*(?:[\w.]+:)?(\x{a0})`)
 )
 
@@ -116,6 +117,8 @@ func syntaxProblem(text []byte, err error) *Problem {
 		offset = bytes.IndexFunc(line, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
 	case tabIndent.Match(line) && (strings.Contains(reason, "tab") || strings.Contains(reason, "any token")):
 		offset, reason = bytes.IndexByte(line, '\t'), "indent with spaces, not tabs"
+	case strings.Contains(reason, "any token") && leadingAt.Match(line):
+		offset, reason = len(leadingAt.Find(line))-1, `quote a value that starts with @, as in - "@unit in u1 -> true"`
 	case bytes.HasPrefix(line, []byte("```")):
 		reason = "remove the Markdown code fence"
 	case strings.Contains(reason, "alphabetic or numeric") && bytes.Contains(line, []byte("*")):
