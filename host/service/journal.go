@@ -98,9 +98,3 @@ func changesSince(tx store.ReadTx, service string, since, head uint64) (changeSe
 	set.endpoints = slices.Compact(set.endpoints)
 	return set, err
 }
-
-// appendJournal is journalChange for a caller that does not know the snapshot's size.
-func appendJournal(tx store.Tx, service string, replaced uint64, endpoints int, c change) error {
-	c.bytes = 0
-	return journalChange(tx, service, replaced, endpoints, 0, c)
-}
