@@ -178,7 +178,8 @@ func TestApplyIsIdempotentAuditedAndPrunesOnRequest(t *testing.T) {
 			t.Errorf("warnings: %q", w)
 		}
 		g.expectUnchanged(enabled, withPrune)
-		if g.apply(strings.Replace(full, "disabled: true", "disabled: false", 1)); g.export() != enabled {
+		g.expectUnchanged(strings.Replace(full, "disabled: true", "disabled: false", 1))
+		if g.apply(enabled, &donav1.ApplyRequest{Enable: []string{"web/new-ui"}}); g.export() != enabled {
 			t.Error("the flag is still disabled")
 		}
 		const retyped = "service: web\nvariant: v1\nflags:\n  new-ui:\n    type: bool\n    default: true\n"

@@ -31,11 +31,15 @@ type state struct {
 }
 
 func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
-	s := &state{service: name}
+	s := &state{service: name, infos: map[string]*donav1.FlagInfo{}}
 	var errs [7]error // continuing after a cache miss lets a remote store batch the reads
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
-	s.flags, errs[2] = a.Plane.Flags(tx, name)
+	flags, err := a.Plane.FlagStates(tx, name)
+	for _, f := range flags {
+		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info
+	}
+	errs[2] = err
 	s.ingress, errs[3] = a.Plane.Ingresses(tx, name)
 	s.sharing, errs[4] = a.Plane.Shared(tx, name)
 	s.template, errs[5] = a.Plane.RolloutTemplate(tx, name)

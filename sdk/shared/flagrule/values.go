@@ -95,8 +95,8 @@ func Canonical(encoded string) string {
 // only against its own values. f may be nil.
 func CheckValueName(f *donav1.FlagRule, name string) error {
 	i := slices.IndexFunc(f.GetValues(), func(v *donav1.FlagValue) bool { return v.Variant == name })
-	literal, err := EncodeValue(f.GetType(), name)
-	if i < 0 || err != nil {
+	literal, _ := EncodeValue(f.GetType(), name) // empty if the name is not a value of this type
+	if i < 0 || literal == "" {
 		return nil
 	}
 	actual := Canonical(f.Values[i].Json)
