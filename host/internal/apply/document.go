@@ -29,7 +29,7 @@ type document struct {
 
 // parse reads all files. One that is not valid YAML yields a document without a service.
 func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
-	budget := yamldoc.NewBudget()
+	budget, resolved := yamldoc.NewBudget(), 0
 	for _, f := range files {
 		roots, p := yamldoc.ParseAll([]byte(f.Content), budget)
 		if p == nil && len(roots) == 0 && !strings.Contains(f.Content, "#") { // probably truncated
@@ -42,6 +42,9 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 		}
 		if len(docs)+len(roots) > limits.Services {
 			return nil, refusal.Field("files", "have more than %d documents", limits.Services)
+		}
+		if resolved += resolveRules(roots, f.ResolvedRules); resolved > maxResolved {
+			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
 		for _, root := range roots {
 			d := &document{spec: newSpec(), file: f.Name, root: root}

@@ -93,7 +93,8 @@ func (p *plan) compare(stored, desired *spec) {
 	have, want := stored.settings(), desired.settings()
 	shownBefore, shownAfter := p.redacted(stored).settings(), p.redacted(desired).settings()
 	record := func(path, action string) {
-		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].text(), After: shownAfter[path].text()}
+		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].brief(), After: shownAfter[path].brief()}
+		previewLists(c, have[path].flag(), want[path].flag())
 		previewFlag(c, have[path].flag(), want[path].flag())
 		p.warnAboutFlag(want[path].flag())
 		p.result.Changes = append(p.result.Changes, c)

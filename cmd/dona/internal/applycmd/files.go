@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/idlist"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
@@ -38,7 +39,11 @@ func readServiceFiles(a *cliapp.App, paths []string) (files []*donav1.ServiceFil
 		if err != nil {
 			return nil, cliapp.Configf("%v", err)
 		}
-		if size += len(name) + len(text); size > maxServiceFiles {
+		resolved, listBytes, err := idlist.ResolveServiceFile(a, name, text)
+		if err != nil {
+			return nil, err
+		}
+		if size += len(name) + len(text) + listBytes; size > maxServiceFiles {
 			return nil, cliapp.Configf("the files exceed %d bytes in total; apply them in groups", maxServiceFiles)
 		}
 		if name == "-" {
@@ -49,7 +54,7 @@ func readServiceFiles(a *cliapp.App, paths []string) (files []*donav1.ServiceFil
 				return nil, cliapp.Configf("%s:%d:%d: %s", name, p.Line, p.Column, p.Text)
 			}
 		}
-		files = append(files, &donav1.ServiceFile{Name: strings.ToValidUTF8(name, "?"), Content: string(text)})
+		files = append(files, &donav1.ServiceFile{Name: strings.ToValidUTF8(name, "?"), Content: string(text), ResolvedRules: resolved})
 	}
 	return files, nil
 }
