@@ -42,7 +42,9 @@ func testInsights(t *testing.T, st store.Store) {
 	call(codes.OK, "Explain", `{"service":"web","unit":"u","attributes":{"age":30}}`, `"id":"a"`, `"residency"`, `"variant":"high"`)
 	call(codes.OK, "Explain", `{"service":"web","flag":"limit"}`, `"variant":"low"`, "age is missing")
 	call(codes.NotFound, "Explain", `{"service":"web","flag":"none"}`)
-	call(codes.InvalidArgument, "Explain", `{"service":"web","attributes":{"a":[]}}`)
+	call(codes.OK, "Explain", `{"service":"web","attributes":{"age":[1,30]}}`, `"variant":"high"`)
+	call(codes.OK, "Explain", `{"service":"web","attributes":{"age":{"years":30}}}`, `"variant":"low"`, "age is not a number but an object")
+	call(codes.InvalidArgument, "Explain", `{"service":"web","attributes":{"a":{"ids":[9007199254740993]}}}`, "as a string")
 	call(codes.InvalidArgument, "Explain", `{"service":"web","attributes":{"id":9007199254740993}}`, "as a string")
 
 	call(codes.OK, "ListServiceSummaries", `{"live_only":true}`, `"total":1`, `"endpoints":1`, `"flags":2`, id)

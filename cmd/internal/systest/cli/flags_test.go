@@ -87,6 +87,8 @@ func TestValueFlagCommands(t *testing.T) {
 		{0, "flag set web dark --match 'segment(staff) -> true'", "segment(staff) -> true"},
 		{0, "explain web --attr email=A@EXAMPLE.COM", "is true: REASON_TARGETING_MATCH"},
 		{0, "explain web --flag dark", "email ends_with/i @example.com: no match (email is missing)"},
+		{0, "explain web --flag dark --attr email=a@example.com --attr email=b", "is true: REASON_TARGETING_MATCH"},
+		{0, `explain web --flag dark --attr 'email:json={"a": 1}'`, "wrong type (email is not a string but an object)"},
 		{1, "explain web --flag none", "has no flag"},
 		{1, "flag set web size --require 'flag(dark)'", "cycle: size -> dark -> segment:staff -> size"},
 		{1, "flag set web text --require 'flag(size)'", `has no variant "true"`},
