@@ -119,6 +119,9 @@ func (r *Reporter) send() {
 			if r.deliver(batch) {
 				sequence = 0 // under a new id
 			}
+			r.mu.Lock()
+			r.unacked = false
+			r.mu.Unlock()
 		}
 		if closing {
 			return
@@ -156,7 +159,8 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	applied := r.applied
 	open := r.takeOpen(maxItems - maxApplied - g.items())
 	r.urgent, r.taken = false, time.Now()
-	if g.items() == 0 && len(applied) == 0 && len(open) == 0 && len(uses) == 0 {
+	r.unacked = g.items()+len(applied)+len(open) > 0
+	if !r.unacked && len(uses) == 0 {
 		r.mu.Unlock()
 		return nil
 	}
@@ -203,7 +207,9 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	items := merged + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
 	lose := func(why error) {
 		r.dropped.Add(items)
-		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
+		if items > 0 || len(b.Applied)+len(b.Open) > 0 { // flag uses are best effort
+			r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
+		}
 	}
 	droppedBefore := r.Stats().Dropped
 	for try := 0; ; try++ {

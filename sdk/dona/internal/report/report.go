@@ -70,6 +70,7 @@ type Reporter struct {
 	open    map[string][]*donav1.OpenCalls // by service
 	urgent  bool                           // send without waiting for the interval
 	taken   time.Time                      // when the last batch was made
+	unacked bool                           // the batch in flight has more than flag uses
 	due     chan struct{}                  // something waits to be sent
 	there   chan struct{}                  // a host has just been heard of
 
@@ -283,10 +284,16 @@ func signal(c chan struct{}) {
 var errGaveUp = errors.New("no host acknowledged the last report in time")
 
 // Close sends what was noted before it, until ctx ends. What is noted afterwards
-// is dropped.
+// is dropped. Flag uses alone delay it by at most closingRetry, and losing them is no error.
 func (r *Reporter) Close(ctx context.Context) error {
 	r.closeOnce.Do(func() { close(r.closing) })
 	<-r.folded
+	onlyUses := r.onlyUsesLeft()
+	if onlyUses {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, closingRetry)
+		defer cancel()
+	}
 	select {
 	case <-r.sent:
 	case <-ctx.Done():
@@ -297,7 +304,7 @@ func (r *Reporter) Close(ctx context.Context) error {
 	r.mu.Lock()
 	left := r.next.items()
 	r.mu.Unlock()
-	if left > 0 || errors.Is(context.Cause(r.sendCtx), errGaveUp) {
+	if !onlyUses && (left > 0 || errors.Is(context.Cause(r.sendCtx), errGaveUp)) {
 		return fmt.Errorf("report: %w", errGaveUp)
 	}
 	return nil

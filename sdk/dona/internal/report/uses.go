@@ -58,3 +58,10 @@ func (r *Reporter) takeUses() (batch []*donav1.FlagUse) {
 	}
 	return batch
 }
+
+// onlyUsesLeft reports whether everything but flag uses has been delivered.
+func (r *Reporter) onlyUsesLeft() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.unacked && r.next.items()+len(r.applied)+len(r.open) == 0
+}

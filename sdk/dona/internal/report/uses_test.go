@@ -1,11 +1,15 @@
 package report_test
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -72,4 +76,23 @@ func TestFlagUses(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestFlagUsesDoNotDelayClose(t *testing.T) {
+	for _, inFlight := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, p := start(&inbox{answer: func(int) error { return status.Error(codes.Unavailable, "down") }}), program(t)
+			r.Track(p)
+			_, _ = p.EvaluateFlag("on", &decide.Request{})
+			if inFlight {
+				time.Sleep(5 * time.Second)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			began := time.Now()
+			if err := r.Close(ctx); err != nil || time.Since(began) > time.Second {
+				t.Errorf("in flight %t: Close took %v and returned %v", inFlight, time.Since(began), err)
+			}
+		})
+	}
 }
