@@ -53,6 +53,10 @@ func checkRequest(req *donav1.CreateApiTokenRequest) error {
 	if req.Role != Admin && req.Role != Viewer && req.Role != Deployer && req.Role != Evaluator {
 		return refusal.Field("role", "must be admin, viewer, deployer or evaluator, got %s", limits.QuoteOrEmpty(req.Role))
 	}
+	// This is not a role of its own, because older hosts let an unknown role read metrics.
+	if req.ServerFlags && req.Role != Evaluator {
+		return refusal.Field("server_flags", "applies only to the evaluator role")
+	}
 	if req.TtlSeconds > maxTTLSeconds {
 		return refusal.Field("ttl_seconds", "must be at most %d (366 days), got %d", maxTTLSeconds, req.TtlSeconds)
 	}
@@ -66,7 +70,7 @@ func (t *Tokens) Create(ctx context.Context, actor string, req *donav1.CreateApi
 	}
 	var id [idBytes]byte
 	_, _ = rand.Read(id[:]) // never fails
-	info := &donav1.ApiToken{Id: hex.EncodeToString(id[:]), Name: req.Name, Role: req.Role, Services: req.Services, CreatedBy: actor}
+	info := &donav1.ApiToken{Id: hex.EncodeToString(id[:]), Name: req.Name, Role: req.Role, Services: req.Services, CreatedBy: actor, ServerFlags: req.ServerFlags}
 	text := tokenPrefix + info.Id + "_" + rand.Text()
 	hash := sha256.Sum256([]byte(text))
 	err := t.store.Update(ctx, store.Hard, func(tx store.Tx) error {
@@ -83,7 +87,7 @@ func (t *Tokens) Create(ctx context.Context, actor string, req *donav1.CreateApi
 		}
 		return t.audit.Append(tx, audit.HostChain, audit.Entry{Kind: "apitoken.create", Actor: actor, Detail: map[string]string{
 			"token_id": info.Id, "name": info.Name, "role": info.Role, "services": audit.Value(info.Services),
-			"not_after_ms": strconv.FormatInt(info.ExpiresUnix*1000, 10),
+			"not_after_ms": strconv.FormatInt(info.ExpiresUnix*1000, 10), "server_flags": strconv.FormatBool(info.ServerFlags),
 		}})
 	})
 	if err != nil {

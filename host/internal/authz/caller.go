@@ -43,6 +43,7 @@ type Caller struct {
 	Scope  access.Scope      // the services of a deployer or evaluator
 	Mapped bool              // the role and ID come from identity.roles_file
 	Token  bool              // authenticated by an API token
+	Public bool              // an evaluator token that may be in a browser, so server-only flags are hidden
 }
 
 // The actors of callers that have no credential.

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/access"
 	"github.com/dodona-project/dodona/host/internal/admission"
 	"github.com/dodona-project/dodona/host/internal/ofrep"
 	"github.com/dodona-project/dodona/host/limits"
@@ -31,45 +30,55 @@ var ofrepStatus = map[codes.Code]int{
 // "key". flags is nil while the host waits for its store.
 //
 // A request with an API token may come from any web origin, because a browser never adds
-// a token by itself. Other requests must pass sameOrigin.
+// a token by itself. Other authenticated requests must pass sameOrigin. Every origin may
+// read the errors.
 func (h *Handler) OFREP(flags *ofrep.Evaluator, sameOrigin func(http.HandlerFunc) http.HandlerFunc) http.HandlerFunc {
-	serve := func(w http.ResponseWriter, r *http.Request) {
-		resp, err := h.evaluate(r, flags)
-		if err != nil {
-			resp.Status = cmp.Or(ofrepStatus[status.Code(err)], http.StatusInternalServerError)
-			resp.Body = ofrep.Result{Key: r.PathValue("key"), ErrorCode: ofrep.General, ErrorDetails: status.Convert(err).Message()}
-		}
-		writeOFREP(w, r, resp)
-	}
-	restricted := sameOrigin(serve)
 	return func(w http.ResponseWriter, r *http.Request) {
-		if key := r.Header.Get("X-API-Key"); key != "" && r.Header.Get("Authorization") == "" {
-			r = r.Clone(r.Context())
-			r.Header.Set("Authorization", "Bearer "+key)
-		}
-		scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		switch header := w.Header(); {
+		header := w.Header()
+		header.Set("Access-Control-Allow-Origin", "*")
+		header.Set("Access-Control-Expose-Headers", "ETag, Retry-After")
+		switch {
 		case r.Method == http.MethodOptions:
-			header.Set("Access-Control-Allow-Origin", "*")
 			header.Set("Access-Control-Allow-Headers", "Authorization, *")
 			header.Set("Access-Control-Max-Age", "7200")
 			w.WriteHeader(http.StatusNoContent)
-		case strings.EqualFold(scheme, "Bearer") && access.IsToken(token):
-			header.Set("Access-Control-Allow-Origin", "*")
-			header.Set("Access-Control-Expose-Headers", "ETag, Retry-After")
-			serve(w, r)
+		case r.PathValue("service") == "":
+			http.Error(w, "the OFREP path must be /services/SERVICE/ofrep/v1/evaluate/flags; check the provider's base URL", http.StatusNotFound)
+		case r.Method != http.MethodPost:
+			header.Set("Allow", "OPTIONS, POST")
+			http.Error(w, "the HTTP method must be POST", http.StatusMethodNotAllowed)
 		default:
-			restricted(w, r)
+			h.serveOFREP(w, r, flags, sameOrigin)
 		}
 	}
 }
 
-func (h *Handler) evaluate(r *http.Request, flags *ofrep.Evaluator) (resp ofrep.Response, err error) {
+func (h *Handler) serveOFREP(w http.ResponseWriter, r *http.Request, flags *ofrep.Evaluator, sameOrigin func(http.HandlerFunc) http.HandlerFunc) {
+	if key := r.Header.Get("X-API-Key"); key != "" && r.Header.Get("Authorization") == "" {
+		r = r.Clone(r.Context())
+		r.Header.Set("Authorization", "Bearer "+key)
+	}
 	c, err := h.guard.Authenticate(r)
 	if err != nil {
-		return resp, h.guard.Reject(admission.OFREPMethod, err)
+		writeOFREP(w, r, ofrepError(r, h.guard.Reject(admission.OFREPMethod, err)))
+		return
 	}
-	err = h.guard.Serve(r.Context(), c, admission.OFREPMethod, false, nil, func(ctx context.Context, maxBytes int) error {
+	serve := func(w http.ResponseWriter, r *http.Request) { writeOFREP(w, r, h.evaluate(r, c, flags)) }
+	if !c.Token {
+		serve = sameOrigin(serve)
+	}
+	serve(w, r)
+}
+
+func ofrepError(r *http.Request, err error) ofrep.Response {
+	return ofrep.Response{
+		Status: cmp.Or(ofrepStatus[status.Code(err)], http.StatusInternalServerError),
+		Body:   ofrep.Result{Key: r.PathValue("key"), ErrorCode: ofrep.General, ErrorDetails: status.Convert(err).Message()},
+	}
+}
+
+func (h *Handler) evaluate(r *http.Request, c admission.Client, flags *ofrep.Evaluator) (resp ofrep.Response) {
+	err := h.guard.Serve(r.Context(), c, admission.OFREPMethod, false, nil, func(ctx context.Context, maxBytes int) error {
 		name := r.PathValue("service")
 		if err := cmp.Or(refusal.Check("service", limits.Service(name)), c.CheckName(identity.Service, "service", name)); err != nil {
 			return err
@@ -81,10 +90,13 @@ func (h *Handler) evaluate(r *http.Request, flags *ofrep.Evaluator) (resp ofrep.
 		if err != nil || len(body) > maxBytes {
 			return refusal.New(refusal.Invalid, "the request body is truncated or larger than %d bytes", maxBytes)
 		}
-		resp, err = flags.Evaluate(ctx, name, r.PathValue("key"), body)
+		resp, err = flags.Evaluate(ctx, ofrep.Query{Service: name, Key: r.PathValue("key"), Only: r.URL.Query()["flags"], Public: c.Public, Body: body})
 		return err
 	})
-	return resp, err
+	if err != nil {
+		return ofrepError(r, err)
+	}
+	return resp
 }
 
 func writeOFREP(w http.ResponseWriter, r *http.Request, resp ofrep.Response) {

@@ -35,7 +35,7 @@ func (s *Server) Mount(edge *api.Edge, control *api.ControlPlane, extract http.H
 	s.api.Store(routes)
 }
 
-// Loops returns the loop that records the exposures of flags evaluated over OFREP. It
+// Loops returns the loop that records the use of flags evaluated over OFREP. It
 // requires a mounted control plane.
 func (s *Server) Loops() []loop.Loop {
 	return []loop.Loop{loop.New("ofrep", func(ctx context.Context) error {
@@ -75,10 +75,10 @@ func (s *Server) allRoutes() *http.ServeMux {
 	for method := range api.Policy {
 		mux.Handle(method, rpc)
 	}
-	evaluate := func(w http.ResponseWriter, r *http.Request) { s.api.Load().ofrep.ServeHTTP(w, r) }
-	for _, method := range []string{http.MethodPost, http.MethodOptions} {
-		mux.HandleFunc(method+" /services/{service}/ofrep/v1/evaluate/flags", evaluate)
-		mux.HandleFunc(method+" /services/{service}/ofrep/v1/evaluate/flags/{key...}", evaluate)
+	// The last two are for a misconfigured provider, which gets an error that a browser can read.
+	const flags = "/services/{service}/ofrep/v1/evaluate/flags"
+	for _, pattern := range []string{flags, flags + "/{key...}", "/services/", "/ofrep/"} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { s.api.Load().ofrep.ServeHTTP(w, r) })
 	}
 	return mux
 }

@@ -62,9 +62,18 @@ func (x *exposures) drain() (all []*donav1.Exposure, dropped int) {
 	return all, dropped
 }
 
-// Run reports exposures as actor and evicts idle services until ctx is cancelled. Lost
-// exposures are logged but leave no gap in the sequence: a gap would cast doubt on the
-// residency attestations of every service in the next report.
+// takeUses also covers programs that were replaced since their last evaluation.
+func (e *Evaluator) takeUses() (all []*donav1.FlagUse) {
+	for p := range e.used.Range {
+		e.used.Delete(p)
+		all = append(all, p.(*decide.Program).TakeUses()...)
+	}
+	return all
+}
+
+// Run reports exposures and uses as actor and evicts idle services until ctx is cancelled.
+// Lost exposures are logged but leave no gap in the sequence: a gap would cast doubt on
+// the residency attestations of every service in the next report.
 func (e *Evaluator) Run(ctx context.Context, actor string, log hclog.Logger) {
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
@@ -86,6 +95,11 @@ func (e *Evaluator) Run(ctx context.Context, actor string, log hclog.Logger) {
 			if err != nil && ctx.Err() == nil {
 				id, sequence = rand.Text(), 0
 				warnings.Do(func() { log.Warn("cannot record flag exposures; dropping them", "error", err) })
+			}
+		}
+		for items := range slices.Chunk(e.takeUses(), limits.StatsItems) {
+			if _, _, err := e.Reports.Take(ctx, service.Reporter{Actor: actor}, &donav1.StatsBatch{FlagUses: items}); err != nil && ctx.Err() == nil {
+				warnings.Do(func() { log.Warn("cannot record the use of flags", "error", err) })
 			}
 		}
 	}

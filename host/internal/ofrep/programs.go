@@ -93,6 +93,7 @@ func (e *Evaluator) refresh(ctx context.Context, name string, p *program) error 
 	}
 	compiled, err := decide.Compile(built.Config, nil)
 	if err == nil {
+		compiled.RecordUses(func() { e.used.Store(compiled, nil) })
 		*p = program{Program: compiled, keys: compiled.FlagKeys(), snapshot: built}
 	}
 	return err

@@ -3,7 +3,8 @@ package ofrep
 import (
 	"bytes"
 	"encoding/json"
-	"strconv"
+	"slices"
+	"strings"
 
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -13,43 +14,47 @@ import (
 
 const targetingKey = "targetingKey"
 
-// parseRequest converts an evaluation context as package donaof does: strings, numbers and
-// booleans become attributes, and other values are ignored.
+// Query is an authorized request for one flag, or for a service's flags if Key is empty.
+type Query struct {
+	Service string
+	Key     string
+	Only    []string // comma-separated lists of the keys to evaluate in bulk; nil = all
+	Public  bool     // hide server-only flags
+	Body    []byte
+}
+
+func (q *Query) selectKeys(all []string) []string {
+	if q.Only == nil {
+		return all
+	}
+	wanted := strings.FieldsFunc(strings.Join(q.Only, ","), func(r rune) bool { return r == ',' || r == ' ' })
+	slices.Sort(wanted)
+	return slices.Compact(wanted)
+}
+
+// parseRequest converts an evaluation context as package donaof does.
 func parseRequest(body []byte) (req decide.Request, failure *Result) {
-	var fields, context map[string]json.RawMessage
+	var fields map[string]json.RawMessage
 	body, err := textfile.Decode(body)
 	if err != nil || len(bytes.TrimSpace(body)) > 0 && json.Unmarshal(body, &fields) != nil {
 		return req, &Result{ErrorCode: parseError, ErrorDetails: "the request body must be a JSON object in UTF-8"}
 	}
+	var context map[string]any
+	decoder := json.NewDecoder(bytes.NewReader(fields["context"]))
+	decoder.UseNumber() // keeps integers of any size exact
 	// Attributes outside "context" are a mistake that would silently yield defaults.
-	if len(fields) > 0 && json.Unmarshal(fields["context"], &context) != nil {
+	if len(fields) > 0 && decoder.Decode(&context) != nil {
 		return req, &Result{ErrorCode: invalidContext, ErrorDetails: `the request must have the form {"context": {"targetingKey": "..."}}`}
 	}
-	if raw := context[targetingKey]; raw != nil && (json.Unmarshal(raw, &req.Unit) != nil || bucket.CheckUnit(req.Unit) != nil) {
+	unit, isString := context[targetingKey].(string)
+	if context[targetingKey] != nil && (!isString || bucket.CheckUnit(unit) != nil) {
 		return req, &Result{ErrorCode: invalidContext, ErrorDetails: "targetingKey must be a string of at most 1024 bytes without a zero byte"}
 	}
+	req.Unit = unit
 	delete(context, targetingKey)
 	delete(context, flagrule.Now) // a browser must not preview a scheduled value
-	for name, raw := range context {
-		if a, ok := attribute(name, raw); ok {
-			req.Attributes = append(req.Attributes, a)
-		}
+	for name, value := range context {
+		req.Attributes = append(req.Attributes, decide.Any(name, value))
 	}
 	return req, nil
-}
-
-func attribute(name string, raw json.RawMessage) (decide.Attribute, bool) {
-	switch raw[0] {
-	case 't', 'f':
-		return decide.Bool(name, raw[0] == 't'), true
-	case '"':
-		var text string
-		err := json.Unmarshal(raw, &text)
-		return decide.String(name, text), err == nil
-	}
-	if n, err := strconv.ParseInt(string(raw), 10, 64); err == nil {
-		return decide.Int(name, n), true
-	}
-	x, err := strconv.ParseFloat(string(raw), 64)
-	return decide.Float(name, x), err == nil
 }

@@ -30,6 +30,7 @@ type ApiToken struct {
 	CreatedUnix   int64                  `protobuf:"varint,5,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
 	ExpiresUnix   int64                  `protobuf:"varint,6,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
 	CreatedBy     string                 `protobuf:"bytes,7,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	ServerFlags   bool                   `protobuf:"varint,8,opt,name=server_flags,json=serverFlags,proto3" json:"server_flags,omitempty"` // an evaluator that also receives server-only flags
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -113,12 +114,20 @@ func (x *ApiToken) GetCreatedBy() string {
 	return ""
 }
 
+func (x *ApiToken) GetServerFlags() bool {
+	if x != nil {
+		return x.ServerFlags
+	}
+	return false
+}
+
 type CreateApiTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                // appears in audit entries; need not be unique
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                                // admin, viewer, deployer or evaluator
-	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`                        // deployer and evaluator only: 1 to 64 names, or prefixes that end in *
-	TtlSeconds    uint32                 `protobuf:"varint,4,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // at most 366 days; 0 = 30 days
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                   // appears in audit entries; need not be unique
+	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                                   // admin, viewer, deployer or evaluator
+	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`                           // deployer and evaluator only: 1 to 64 names, or prefixes that end in *
+	TtlSeconds    uint32                 `protobuf:"varint,4,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`    // at most 366 days; 0 = 30 days
+	ServerFlags   bool                   `protobuf:"varint,5,opt,name=server_flags,json=serverFlags,proto3" json:"server_flags,omitempty"` // evaluator only: also receive server-only flags; keep such a token out of browsers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,6 +188,13 @@ func (x *CreateApiTokenRequest) GetTtlSeconds() uint32 {
 		return x.TtlSeconds
 	}
 	return 0
+}
+
+func (x *CreateApiTokenRequest) GetServerFlags() bool {
+	if x != nil {
+		return x.ServerFlags
+	}
+	return false
 }
 
 type CreateApiTokenReply struct {
@@ -493,7 +509,7 @@ var File_dona_v1_access_proto protoreflect.FileDescriptor
 
 const file_dona_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x14dona/v1/access.proto\x12\adona.v1\"\xc3\x01\n" +
+	"\x14dona/v1/access.proto\x12\adona.v1\"\xe6\x01\n" +
 	"\bApiToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -502,13 +518,15 @@ const file_dona_v1_access_proto_rawDesc = "" +
 	"\fcreated_unix\x18\x05 \x01(\x03R\vcreatedUnix\x12!\n" +
 	"\fexpires_unix\x18\x06 \x01(\x03R\vexpiresUnix\x12\x1d\n" +
 	"\n" +
-	"created_by\x18\a \x01(\tR\tcreatedBy\"|\n" +
+	"created_by\x18\a \x01(\tR\tcreatedBy\x12!\n" +
+	"\fserver_flags\x18\b \x01(\bR\vserverFlags\"\x9f\x01\n" +
 	"\x15CreateApiTokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1a\n" +
 	"\bservices\x18\x03 \x03(\tR\bservices\x12\x1f\n" +
 	"\vttl_seconds\x18\x04 \x01(\rR\n" +
-	"ttlSeconds\"R\n" +
+	"ttlSeconds\x12!\n" +
+	"\fserver_flags\x18\x05 \x01(\bR\vserverFlags\"R\n" +
 	"\x13CreateApiTokenReply\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12%\n" +
 	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.ApiTokenR\x04info\"\x16\n" +

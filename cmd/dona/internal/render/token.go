@@ -7,7 +7,11 @@ func (s Style) APITokens(tokens []*donav1.ApiToken) []string {
 	t := &table{}
 	t.add("ID", "NAME", "ROLE", "SERVICES", "EXPIRES", "CREATED BY")
 	for _, k := range tokens {
-		t.add(Clean(k.Id), dash(k.Name), dash(k.Role), list(k.Services, "-"), when(k.ExpiresUnix), dash(k.CreatedBy))
+		role := dash(k.Role)
+		if k.ServerFlags {
+			role += "+server-flags"
+		}
+		t.add(Clean(k.Id), dash(k.Name), role, list(k.Services, "-"), when(k.ExpiresUnix), dash(k.CreatedBy))
 	}
 	return t.lines(s)
 }

@@ -49,6 +49,9 @@ func createCommand(a *cliapp.App) *cobra.Command {
 				return cliapp.CallAndPrint(c, "API token", accessClient(c).CreateApiToken, request, func(reply *donav1.CreateApiTokenReply) []string {
 					fmt.Fprintf(a.Stderr, "created API token %s, valid until %s; it is shown only once\n",
 						render.Clean(reply.Info.GetId()), time.Unix(reply.Info.GetExpiresUnix(), 0).UTC().Format(time.RFC3339))
+					if request.ServerFlags && !reply.Info.GetServerFlags() {
+						fmt.Fprintln(a.Stderr, "warning: this host does not support --server-flags; upgrade it and create the token again")
+					}
 					return []string{render.Clean(reply.Token)}
 				})
 			})
@@ -57,6 +60,7 @@ func createCommand(a *cliapp.App) *cobra.Command {
 	fl := cmd.Flags()
 	fl.StringVar(&request.Role, "role", "", "admin, viewer, deployer or evaluator")
 	fl.StringSliceVar(&request.Services, "service", nil, "a deployer's or evaluator's service, or a prefix that ends in *; may be repeated")
+	fl.BoolVar(&request.ServerFlags, "server-flags", false, "let an evaluator receive server-only flags; keep the token out of browsers")
 	fl.StringVar(&ttl, "ttl", "30d", "lifetime, at most 366d")
 	return cmd
 }

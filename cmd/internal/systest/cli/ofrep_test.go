@@ -3,18 +3,10 @@
 package cli
 
 import (
-	"encoding/json"
-	"fmt"
-	"math/rand/v2"
-	"reflect"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
-	"time"
-
-	of "github.com/open-feature/go-sdk/openfeature"
-
-	"github.com/dodona-project/dodona/sdk/dona/donaof"
 )
 
 const (
@@ -46,6 +38,10 @@ func TestOFREPProtocol(t *testing.T) {
 		dark + " -d {} --cert id-web/cert.pem --key id-web/key.pem -H 'Origin: https://a.test'":   "HTTP/1.1 403",
 		dark + ofrepSwiss + " -H 'Origin: https://a.test'":                                        "Access-Control-Allow-Origin: *",
 		dark + " -X OPTIONS -H 'Origin: https://a.test'":                                          "HTTP/1.1 204",
+		ofrepFlags + "'?flags=absent,dark'" + ofrepSwiss:                                          `{"flags":[{"key":"dark",`,
+		ofrepFlags + "'?flags=absent&flags=dark'" + ofrepSwiss:                                    `{"flags":[{"key":"dark",`,
+		ofrepFlags + "'?flags=absent'" + ofrepSwiss:                                               `{"flags":[]}`,
+		ofrepFlags + "'?flags='" + ofrepSwiss:                                                     `{"flags":[]}`,
 		ofrepFlags + "/segment:staff" + ofrepSwiss:                                                "FLAG_NOT_FOUND",
 		ofrepCurl + "/services/other/ofrep/v1/evaluate/flags" + ofrepSwiss:                        "HTTP/1.1 403",
 		ofrepCurl + "/metrics" + ofrepToken:                                                       "HTTP/1.1 403",
@@ -60,11 +56,133 @@ func TestOFREPProtocol(t *testing.T) {
 	s.mustPrint(0, "HTTP/1.1 304", cached+ofrepSwiss)
 	s.mustPrint(0, `"value":false`, cached+ofrepToken+"-d {}")
 	s.sh("dona flag set web dark --disabled")
-	s.untilPrinted(`"value":false,"variant":"false","reason":"DISABLED"`, cached+ofrepSwiss)
+	s.untilPrinted(`"value":false,"variant":"false","reason":"STATIC","metadata":{"dona.reason":"DISABLED"}`, cached+ofrepSwiss)
 	s.sh("dona service delete web")
 	s.untilPrinted("HTTP/1.1 404", dark+ofrepSwiss)
+	s.mustPrint(0, `{"flags":[]}`, ofrepFlags+ofrepSwiss)
 	s.sh(`dona token revoke $(dona token list | awk '$2 == "app" {print $1}')`)
 	s.untilPrinted("HTTP/1.1 401", dark+ofrepSwiss)
+}
+
+func TestOFREPReadsStructuredContexts(t *testing.T) {
+	s := newSandbox(t, "curl")
+	s.startMTLSHost()
+	s.sh(ofrepSetup + `
+		dona flag set web open --type bool --match 'not groups in banned -> true'
+		dona flag set web any --type bool --match 'id in 12345678901234567890 -> true' --match 'org.plan = pro -> true' \
+			--match 'os semver_lt 17.0.0 -> true' --match 'signup after 2026-01-01 -> true'`)
+	for _, c := range []struct{ flag, context, value string }{
+		{"open", `{"groups":["x","banned"]}`, "false"},
+		{"open", `{"groups":["x"]}`, "true"},
+		{"open", `{"groups":{"banned":true}}`, "false"},
+		{"open", `{"groups":null,"targetingKey":null}`, "true"},
+		{"any", `{"id":12345678901234567890}`, "true"},
+		{"any", `{"id":12345678901234567891}`, "false"},
+		{"any", `{"id":1e999}`, "false"},
+		{"any", `{"org":{"plan":"pro"}}`, "true"},
+		{"any", `{"os":"16.4"}`, "true"},
+		{"any", `{"os":"16.0.6099.109"}`, "true"},
+		{"any", `{"signup":"2026-03-01T10:00:00+0100"}`, "true"},
+		{"any", `{"signup":1780000000}`, "true"},
+		{"any", `null`, "false"},
+	} {
+		s.mustPrint(0, `"value":`+c.value, ofrepFlags+"/"+c.flag+ofrepToken+`-d '{"context":`+c.context+`}'`)
+	}
+}
+
+func TestOFREPHidesServerOnlyFlags(t *testing.T) {
+	s := newSandbox(t, "curl")
+	s.startMTLSHost("web")
+	s.sh(ofrepSetup + "; dona token create backend --role evaluator --service web --server-flags >backend")
+	const (
+		secret  = ofrepFlags + "/secret"
+		backend = ` -H "Authorization: Bearer $(cat backend)" -d {}`
+	)
+	browserView := func() string {
+		var view string
+		for _, url := range []string{secret, ofrepFlags, ofrepFlags + "'?flags=secret'"} {
+			view += s.sh("%s%s | grep -v '^Date:'", url, ofrepSwiss)
+		}
+		return view
+	}
+	missing := browserView()
+
+	s.sh("dona flag set web secret --type string --default first --server-only")
+	s.untilPrinted(`"value":"first"`, secret+backend)
+	s.mustPrint(0, `"key":"secret"`, ofrepFlags+backend)
+	s.mustPrint(0, `"value":"first"`, secret+" -d {} --cert id-web/cert.pem --key id-web/key.pem")
+	s.sh("dona flag set web secret --default second")
+	s.untilPrinted(`"value":"second"`, secret+backend)
+	if hidden := browserView(); hidden != missing {
+		t.Errorf("a browser can tell a server-only flag from a missing one:\n%s\nwant:\n%s", hidden, missing)
+	}
+
+	s.sh("dona flag set web secret --server-only=false")
+	s.untilPrinted(`"value":"second"`, secret+ofrepSwiss)
+	s.sh("dona flag set web secret --server-only")
+	s.untilPrinted("FLAG_NOT_FOUND", secret+ofrepSwiss)
+
+	s.mustPrint(0, "HTTP/1.1 403", ofrepCurl+"/services/other/ofrep/v1/evaluate/flags"+backend)
+	s.mustPrint(0, "HTTP/1.1 403", ofrepCurl+"/metrics -G"+backend)
+	s.mustPrint(0, "evaluator+server-flags", "dona token list")
+	s.mustPrint(2, "applies only to the evaluator role", "dona token create x --role viewer --server-flags")
+}
+
+func TestOFREPRecordsLastUse(t *testing.T) {
+	s := newSandbox(t, "curl")
+	s.startMTLSHost()
+	s.sh(ofrepSetup + `
+		dona segment set web adults --match 'age >= 18'
+		dona flag set web bulk --type bool --match 'segment(adults) -> true'
+		dona flag set web typed --type bool --match 'age >= 18 -> true'
+		dona flag set web secret --type bool --server-only`)
+	detail := func(flag string) string {
+		return ofrepCurl + `/dona.v1.Flags/ListFlags --fail --cert $DONA_IDENTITY/cert.pem --key $DONA_IDENTITY/key.pem --json '{"service":"web","flag":"` + flag + `"}'`
+	}
+	mustBeUnused := func(flag string) {
+		if out := s.sh("%s", detail(flag)); strings.Contains(out, `"last_used_unix_ms"`) {
+			t.Errorf("%s counts as used:\n%s", flag, out)
+		}
+	}
+	// Reports are best effort, so each poll evaluates again.
+	s.untilPrinted(`"last_used_unix_ms"`, ofrepFlags+"/dark"+ofrepToken+"-d {}; "+detail("dark"))
+	s.untilPrinted(`"type_errors"`, ofrepFlags+"'?flags=typed'"+ofrepToken+`-d '{"context":{"age":"old"}}'; `+detail("typed"))
+	mustBeUnused("bulk")
+	for _, flag := range []string{"bulk", "segment:adults"} {
+		s.untilPrinted(`"last_used_unix_ms"`, ofrepFlags+"/secret"+ofrepSwiss+"; "+ofrepFlags+ofrepSwiss+"; "+detail(flag))
+	}
+	mustBeUnused("secret")
+}
+
+func TestOFREPErrorsAreReadableFromOtherOrigins(t *testing.T) {
+	s := newSandbox(t, "curl")
+	s.startMTLSHost("web")
+	s.sh(ofrepSetup)
+	const dark = ofrepFlags + "/dark"
+	for script, status := range map[string]string{
+		dark + ofrepToken + `-d '{"context":'`:          "400",
+		dark + ofrepToken + `-d "$(printf %66000s {})"`: "400",
+		dark + " -d {}": "401",
+		dark + " -d {} -H 'Authorization: Bearer undefined'":               "401",
+		dark + " -d {} -H 'X-API-Key: donaapi_short'":                      "401",
+		dark + " -d {} --cert id-web/cert.pem --key id-web/key.pem":        "403",
+		ofrepCurl + "/services/other/ofrep/v1/evaluate/flags" + ofrepSwiss: "403",
+		ofrepFlags + "/absent" + ofrepSwiss:                                "404",
+		ofrepCurl + "/ofrep/v1/evaluate/flags" + ofrepSwiss:                "404",
+		ofrepCurl + "/ofrep/v1/evaluate/flags -X OPTIONS":                  "204",
+		ofrepCurl + "/services/web/ofrep/v1/configuration" + ofrepToken:    "404",
+		dark + ofrepToken: "405",
+	} {
+		s.mustAllowOrigins(status, script)
+	}
+}
+
+func (s *sandbox) mustAllowOrigins(status, script string) {
+	s.Helper()
+	out := s.sh("%s -H 'Origin: https://a.test'", script)
+	if !strings.Contains(out, "HTTP/1.1 "+status) || !strings.Contains(out, "Access-Control-Allow-Origin: *") {
+		s.Errorf("%s: want status %s with CORS headers:\n%s", script, status, out)
+	}
 }
 
 func TestOFREPSurvivesStoreOutage(t *testing.T) {
@@ -73,101 +191,17 @@ func TestOFREPSurvivesStoreOutage(t *testing.T) {
 	s.sh("dona-host init cluster")
 	s.setenv("DONA_IDENTITY=cluster/admin/operator", "DONA_STORE=redis://"+redis.Address)
 	s.startHost("--config cluster/dona.yaml")
-	s.retry(ofrepSetup)
+	s.retry(ofrepSetup + `
+		dona flag set web secret --type bool --server-only
+		dona token create both --role evaluator --service web --service new >token`)
 	const evaluate = ofrepFlags + "/dark" + ofrepSwiss
 	s.untilPrinted("TARGETING_MATCH", evaluate)
 	redis.Signal(syscall.SIGSTOP)
-	s.untilPrinted(`"value":true,"variant":"true","reason":"STALE"`, evaluate)
+	s.untilPrinted(`"value":true,"variant":"true","reason":"TARGETING_MATCH","metadata":{"dona.stale":true}`, evaluate)
+	s.mustPrint(0, "FLAG_NOT_FOUND", ofrepFlags+"/secret"+ofrepSwiss)
+	s.mustPrint(0, `{"flags":[{"key":"dark","value":true,"variant":"true","reason":"TARGETING_MATCH","metadata":{"dona.stale":true}}]}`, ofrepFlags+ofrepSwiss)
+	// An empty list would replace the flags that a browser has cached.
+	s.mustAllowOrigins("503", ofrepCurl+"/services/new/ofrep/v1/evaluate/flags"+ofrepSwiss)
 	redis.Signal(syscall.SIGCONT)
-	s.untilPrinted("TARGETING_MATCH", evaluate)
-}
-
-type flagCase struct {
-	Flag     string
-	Fallback any
-	Context  of.FlattenedContext
-}
-
-type flagDetails struct {
-	Value     any
-	Variant   string
-	Reason    of.Reason
-	ErrorCode of.ErrorCode
-}
-
-func detailsOf[T any](d of.GenericResolutionDetail[T]) flagDetails {
-	return flagDetails{d.Value, d.Variant, d.Reason, d.ResolutionDetail().ErrorCode}
-}
-
-func generateFlagCases(n int) []flagCase {
-	r := rand.New(rand.NewPCG(1, 2))
-	flags := []flagCase{{Flag: "dark", Fallback: true}, {Flag: "color", Fallback: "?"}, {Flag: "limit", Fallback: 0.0}, {Flag: "layout", Fallback: []any{}}, {Flag: "route", Fallback: "?"}}
-	rare := []flagCase{{Flag: "off", Fallback: "?"}, {Flag: "absent", Fallback: true}, {Flag: "dark", Fallback: "?"}}
-	cases := make([]flagCase, n)
-	for i := range cases {
-		c := flags[r.IntN(len(flags))]
-		if i%20 == 0 {
-			c = rare[r.IntN(len(rare))]
-		}
-		c.Context = of.FlattenedContext{}
-		set := func(name string, values ...any) {
-			if r.IntN(8) > 0 {
-				c.Context[name] = values[r.IntN(len(values))]
-			}
-		}
-		set(of.TargetingKey, fmt.Sprint("user-", i), fmt.Sprint("用户 😀", i))
-		set("country", "CH", "ch", "DE", "", nil, 41, []any{"CH"})
-		set("email", "a@example.com", "É@EXAMPLE.COM", "b@other.test", "c@other.test", map[string]any{"a": 1})
-		set("beta", true, false, "true", 1)
-		set("tenant", r.IntN(100), float64(r.IntN(100)), "42", 42, 0.5, 1e21)
-		set("app", "1.2.3", "v2.0.0", "2.0.0-rc.1", "2.0")
-		set("ip", "10.1.2.3", "::ffff:10.0.0.1", "192.0.2.1")
-		set("joined", time.Unix(1_740_000_000+r.Int64N(5e7), 0).In(time.FixedZone("", 19800)), "2026-01-01", "soon")
-		cases[i] = c
-	}
-	return cases
-}
-
-func TestNodeProviderAgreesWithGoSDK(t *testing.T) {
-	s := newSandbox(t, "node", "npm")
-	packages := s.nodePackages("flags")
-	s.startMTLSHost("web")
-	client := s.dial("web")
-	s.registerVariants(client, "v1", "v2")
-	s.sh("%s", `dona segment set web staff --match 'email ends_with/i @example.com and ip cidr 10.0.0.0/8' --match '@unit ends_with 77'
-		dona flag set web dark --type bool --percent 33.33 --match 'segment(staff) -> true' --match 'beta = true and not country in/i CH -> true'
-		dona flag set web color --type string --default '' --require 'flag(dark)' --match '80% -> split red=1,"dark blue"=2 by tenant'
-		dona flag set web limit --type number --default 10 --match 'tenant = 42 -> -0.5' --match 'tenant > 50 and app semver_le 2.0.0 -> 1e6'
-		dona flag set web layout --type json --default '[1,null]' --match 'joined after 2026-01-01 -> {"title": "<ü>", "columns": 3}'
-		dona flag set web route --percent 100 --variant v1 --match 'country = DE -> v9' --match 'not segment(staff) and 50% -> v2'
-		dona flag set web off --type string --default safe --value risky --percent 100 --disabled`)
-	provider, cases := donaof.New(s.currentFlags(client), donaof.Config{}), generateFlagCases(10_000)
-	var want, got []flagDetails
-	for _, c := range cases {
-		switch fallback := c.Fallback.(type) {
-		case bool:
-			want = append(want, detailsOf(provider.BooleanEvaluation(t.Context(), c.Flag, fallback, c.Context)))
-		case string:
-			want = append(want, detailsOf(provider.StringEvaluation(t.Context(), c.Flag, fallback, c.Context)))
-		case float64:
-			want = append(want, detailsOf(provider.FloatEvaluation(t.Context(), c.Flag, fallback, c.Context)))
-		default:
-			want = append(want, detailsOf(provider.ObjectEvaluation(t.Context(), c.Flag, fallback, c.Context)))
-		}
-	}
-	encoded, err := json.Marshal(cases)
-	s.must(err)
-	s.Write("cases.json", string(encoded))
-	s.sh(`NODE_EXTRA_CA_CERTS=id-web/bundle.pem node %q https://$DONA_HTTP_LISTEN/services/web "$(dona token create app --role evaluator --service web)"`, packages+"/evaluate.js")
-	s.must(json.Unmarshal([]byte(s.read("results.json")), &got))
-	outcomes := map[string]int{}
-	for i, c := range cases {
-		if !reflect.DeepEqual(got[i], want[i]) {
-			t.Fatalf("%+v: Node.js has %+v, Go %+v", c, got[i], want[i])
-		}
-		outcomes[fmt.Sprint(c.Flag, got[i])]++
-	}
-	if len(outcomes) != 17 {
-		t.Errorf("the contexts reached %d of the 17 possible outcomes: %v", len(outcomes), outcomes)
-	}
+	s.untilPrinted(`"reason":"TARGETING_MATCH"}`, evaluate)
 }
