@@ -39,7 +39,7 @@ func (s *setting) brief() string {
 	if short == s.flag() {
 		return s.text()
 	}
-	f := copyFlag(short, s.set.(*donav1.SetFlagRequest).Info, nil)
+	f := copyFlag(short, &s.source.info, s.source.others)
 	if flagrule.IsSegment(short) {
 		return render(segmentCodec(f))
 	}

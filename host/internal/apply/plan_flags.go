@@ -59,6 +59,14 @@ func (p *plan) resolveFlags() *spec {
 		}
 	}
 
+	for _, entry := range p.request.Enable {
+		if key, ok := strings.CutPrefix(entry, p.doc.service+"/"); ok && (stored[key] == nil || !stored[key].Disabled) {
+			p.warn("--enable %s has no effect: the service has no such disabled flag", entry)
+		} else if ok && final[key].GetDisabled() {
+			p.warn("flag %s stays disabled despite --enable, because the file omits it or has disabled: true", key)
+		}
+	}
+
 	all := slices.Collect(maps.Values(final))
 	want.segments, want.flags = map[string]*flag{}, map[string]*flag{}
 	for _, f := range declared {
@@ -115,14 +123,19 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 		p.warn("flag %s is no longer server-only: browsers can read it", key)
 	}
 
-	if p.staysOff(&old.FlagRule) && !f.Disabled {
+	if p.staysOff(&old.FlagRule) {
 		// A disabled flag serves its default, so a new default could turn the feature on.
-		if next := served(&f.FlagRule, f.DefaultVariant); f.Type != old.Type || next != served(&old.FlagRule, old.DefaultVariant) && next != "false" {
+		sameResult := f.Type == old.Type && served(&f.FlagRule, f.DefaultVariant) == served(&old.FlagRule, old.DefaultVariant)
+		switch {
+		case f.Disabled && !sameResult:
+			p.warn("flag %s is disabled, so all users get its new default", key)
+		case !sameResult:
 			p.warnStaysOff(&old.FlagRule, " and keeps its definition, because the file changes its default or type", "enable")
 			return copyFlag(&old.FlagRule, &f.info, nil)
+		case !f.Disabled:
+			p.warnStaysOff(&old.FlagRule, "", "enable")
 		}
 		f.Disabled = true
-		p.warnStaysOff(&old.FlagRule, "", "enable")
 	}
 	if f.Type == donav1.FlagType_FLAG_TYPE_BOOL && rolloutShare(&f.FlagRule) > 0 && !has(file, "value") {
 		p.completeValue(&f.FlagRule, &old.FlagRule)
@@ -149,8 +162,9 @@ func (p *plan) completeValue(f, old *donav1.FlagRule) {
 	}
 	switch defaultTrue := served(f, f.DefaultVariant) == "true"; {
 	case defaultTrue && current != "":
-		value, _ := flagrule.ResolveValue(f, current) // f has both values
-		f.RolloutVariant = value.Variant
+		if current == "true" {
+			f.RolloutVariant = f.DefaultVariant
+		}
 		p.warn("flag %s keeps serving %s to its percentage; add value: %[2]s to the file", f.Flag, current)
 	case defaultTrue:
 		p.doc.reportf([]string{"flags", f.Flag, "percent"}, "requires value when the default is true; add value: false to turn the flag off for these users")

@@ -19,6 +19,7 @@ type setting struct {
 	keys       []string // its place in the document
 	form       codec
 	set, unset proto.Message
+	source     *flag // nil for other settings
 }
 
 const holdPath = "policy.hold_new_variants"
@@ -47,7 +48,7 @@ type settings map[string]*setting
 
 func (all settings) add(form codec, set, unset proto.Message, keys ...string) {
 	path := strings.Join(keys, ".")
-	all[path] = &setting{path, keys, form, set, unset}
+	all[path] = &setting{path: path, keys: keys, form: form, set: set, unset: unset}
 }
 
 func (all settings) paths() []string { return slices.Sorted(maps.Keys(all)) }
@@ -57,6 +58,7 @@ func (s *spec) settings() settings {
 	addFlags := func(section string, flags map[string]*flag, bind func(*flag) codec) {
 		for name, f := range flags {
 			all.add(bind(f), &donav1.SetFlagRequest{Rule: &f.FlagRule, Info: &f.info}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
+			all[section+"."+name].source = f
 		}
 	}
 	addFlags("segments", s.segments, segmentCodec)
@@ -66,9 +68,9 @@ func (s *spec) settings() settings {
 			continue
 		}
 		path := "ingress." + r.Host + r.PathPrefix
-		all[path] = &setting{path, []string{"ingress", strconv.Itoa(i)}, ingressCodec(r),
-			&donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, AllowedRegions: r.AllowedRegions},
-			&donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, Delete: true}}
+		all[path] = &setting{path: path, keys: []string{"ingress", strconv.Itoa(i)}, form: ingressCodec(r),
+			set:   &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, AllowedRegions: r.AllowedRegions},
+			unset: &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, Delete: true}}
 	}
 	if r := s.sharing; r != nil {
 		all.add(sharingCodec(r), &donav1.SetSharedServiceRequest{Service: s.service, Consumers: r.Consumers, AllowedRegions: r.AllowedRegions},

@@ -31,9 +31,9 @@ type flag struct {
 }
 
 // RenderFlag returns a flag or segment as a service file has it below its name, in YAML
-// and in JSON. info may be nil. Both results are empty if rule is nil. Without the other
-// flags of the service, a condition shows the generated name of another flag's value.
-func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo, others ...*donav1.FlagRule) (asYAML, asJSON string) {
+// and in JSON. info may be nil. Both results are empty if rule is nil. A flag(NAME)
+// condition shows the names of the other flag's values, including generated ones.
+func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON string) {
 	if rule == nil {
 		return "", ""
 	}
@@ -41,7 +41,7 @@ func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo, others ...*donav1.
 	if flagrule.IsSegment(rule) {
 		bind = segmentCodec
 	}
-	c := bind(copyFlag(rule, info, others))
+	c := bind(copyFlag(rule, info, nil))
 	return render(c), encodeJSON(jsonValue(c.write()))
 }
 
