@@ -1,6 +1,7 @@
 // Package fsck checks a store without changing it: the records of both planes must parse and
 // be consistent, and every audit chain must verify from its first entry to its head. "dona
-// store check" runs it, through a host's API or on the file of a stopped host.
+// store check" runs it, through a host's API or on the file of a stopped host. "dona
+// validate" uses it to check service files.
 package fsck
 
 import (

@@ -1,5 +1,5 @@
-// Package applycmd implements the commands for service files: apply, diff and export. Package
-// cli adds them to the command tree.
+// Package applycmd implements the commands for service files: apply, diff, validate and
+// export. Package cli adds them to the command tree.
 package applycmd
 
 import (
@@ -18,32 +18,43 @@ import (
 
 // Commands returns the top-level commands of this package. dona apply --wait calls watch.
 func Commands(a *cliapp.App, watch WatchFunc) []*cobra.Command {
-	return []*cobra.Command{applyCommand(a, watch), diffCommand(a), exportCommand(a)}
+	return []*cobra.Command{applyCommand(a, watch), diffCommand(a), validateCommand(a), exportCommand(a)}
 }
 
 // WatchFunc watches a rollout until it ends, and fails unless it is promoted.
 type WatchFunc func(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.Duration) error
 
-// applyOptions are shared by apply and diff.
+// applyOptions are shared by apply, diff and validate.
 type applyOptions struct {
-	paths, revisions []string
-	request          donav1.ApplyRequest
+	paths, exclude, revisions []string
+	request                   donav1.ApplyRequest
 }
 
-func (o *applyOptions) add(cmd *cobra.Command) {
+// addFiles adds the options that need no host.
+func (o *applyOptions) addFiles(cmd *cobra.Command) {
 	fl := cmd.Flags()
 	fl.StringArrayVarP(&o.paths, "file", "f", nil, "a YAML or JSON file, a directory of them, or - for stdin; may be repeated")
+	fl.StringArrayVar(&o.exclude, "exclude", nil, "skip the files and directories that match a pattern, such as 'values-*.yaml'; may be repeated")
 	fl.BoolVar(&o.request.Prune, "prune", false, "delete the settings of these services that the files omit")
-	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
-	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
 	// The shell expands -f *.yaml to further arguments.
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(o.paths) == 0 {
 			return cliapp.Usagef("%s requires -f FILE; see %[1]s --help", cmd.CommandPath())
 		}
+		if len(args) > 0 && len(o.exclude) > 0 {
+			return cliapp.Usagef("%s could belong to -f or to --exclude; quote each pattern, and give each path its own -f", limits.QuoteOrEmpty(args[0]))
+		}
 		o.paths = append(o.paths, args...)
 		return nil
 	}
+}
+
+func (o *applyOptions) add(cmd *cobra.Command) {
+	o.addFiles(cmd)
+	fl := cmd.Flags()
+	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
+	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
+	fl.StringSliceVar(&o.request.Enable, "enable", nil, "SERVICE/FLAG of a disabled flag that the files may enable, redefine or prune; may be repeated")
 }
 
 // withFiles completes the request and connects.
@@ -56,7 +67,7 @@ func withFiles(a *cliapp.App, cmd *cobra.Command, o *applyOptions, do func(*clia
 		}
 		o.request.ExpectedRevisions[service] = revision
 	}
-	if o.request.Files, err = readServiceFiles(a, o.paths); err != nil {
+	if o.request.Files, err = readServiceFiles(a, o.paths, o.exclude); err != nil {
 		return err
 	}
 	return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
@@ -84,7 +95,7 @@ transaction, and nothing changes if any file is invalid.
 				if err != nil {
 					return err
 				}
-				if err := showChanges(a, reply, render.Applied); err != nil || !wait {
+				if err := showChanges(a, reply, unchanged, render.Applied); err != nil || !wait {
 					return err
 				}
 				return awaitVariants(a, c, reply.Services, watch)
@@ -113,7 +124,7 @@ func diffCommand(a *cliapp.App) *cobra.Command {
 				for _, s := range reply.Services {
 					changed += min(len(s.Changes), 1)
 				}
-				if err := showChanges(a, reply, render.Diff); err != nil || changed == 0 {
+				if err := showChanges(a, reply, unchanged, render.Diff); err != nil || changed == 0 {
 					return err
 				}
 				return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported, Message: fmt.Sprintf("services that would change: %d of %d", changed, len(reply.Services))}
@@ -124,24 +135,34 @@ func diffCommand(a *cliapp.App) *cobra.Command {
 	return cmd
 }
 
-func exportCommand(a *cliapp.App) *cobra.Command {
-	return &cobra.Command{
-		Use:   "export SERVICE",
-		Short: "Print a service's configuration as YAML for dona apply",
-		Args:  cliapp.Args("SERVICE"),
-		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-			reply, err := cliapp.Call(c, "export of "+args[0], donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: args[0]})
+func validateCommand(a *cliapp.App) *cobra.Command {
+	var o applyOptions
+	cmd := &cobra.Command{
+		Use:   "validate -f FILE",
+		Short: "Check service files without a host",
+		Long: `Check service files without a host: syntax, keys, limits, rules, ID lists and the
+references between flags. Plugins, roles and conflicts with the stored configuration
+require dona diff.`,
+		RunE: func(*cobra.Command, []string) (err error) {
+			if o.request.Files, err = readServiceFiles(a, o.paths, o.exclude); err != nil {
+				return err
+			}
+			reply, err := validate(&o.request)
 			if err != nil {
 				return err
 			}
-			// The marker lets exports be concatenated.
-			return a.Print(reply, func() []string { return []string{"---", strings.TrimSuffix(reply.Content, "\n")} })
-		}),
+			return showChanges(a, reply, "the files are invalid", func(s *donav1.ServiceChanges) []string { return []string{s.Service + ": valid"} })
+		},
 	}
+	o.addFiles(cmd)
+	cmd.Flags().Lookup("prune").Usage = "require the files to define every flag and segment that they refer to"
+	return cmd
 }
 
-// showChanges prints a response, and fails if it has problems.
-func showChanges(a *cliapp.App, reply *donav1.ApplyReply, format func(*donav1.ServiceChanges) []string) error {
+const unchanged = "nothing was changed"
+
+// showChanges prints a response. If that has problems, it fails with the message failure.
+func showChanges(a *cliapp.App, reply *donav1.ApplyReply, failure string, format func(*donav1.ServiceChanges) []string) error {
 	err := a.Print(reply, func() (lines []string) {
 		for _, s := range reply.Services {
 			lines = append(lines, format(s)...)
@@ -156,7 +177,7 @@ func showChanges(a *cliapp.App, reply *donav1.ApplyReply, format func(*donav1.Se
 	if err != nil || len(reply.Problems) == 0 {
 		return err
 	}
-	f := &cliapp.Error{Exit: cliapp.ExitFailed, Kind: cliapp.KindReported, Message: "nothing was changed"}
+	f := &cliapp.Error{Exit: cliapp.ExitFailed, Kind: cliapp.KindReported, Message: failure}
 	for _, p := range reply.Problems {
 		fmt.Fprintln(a.Stderr, render.Clean(fmt.Sprintf("%s:%d:%d: %s", p.File, p.Line, p.Column, p.Message)))
 		if !p.Denied {

@@ -1,10 +1,6 @@
 package applycmd
 
 import (
-	"io/fs"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -17,24 +13,13 @@ import (
 // maxServiceFiles is the size of all files together. It fits in the host's 4 MiB request.
 const maxServiceFiles = 4_000_000
 
-func readServiceFiles(a *cliapp.App, paths []string) (files []*donav1.ServiceFile, err error) {
-	var names []string
-	for _, path := range paths {
-		found, err := serviceFileNames(path)
-		if err != nil {
-			return nil, cliapp.Configf("%v", err)
-		}
-		if len(found) == 0 {
-			return nil, cliapp.Configf("%s has no .yaml, .yml or .json files", path)
-		}
-		names = append(names, found...)
+func readServiceFiles(a *cliapp.App, paths, exclude []string) (files []*donav1.ServiceFile, err error) {
+	names, err := findServiceFiles(a, paths, exclude)
+	if err != nil {
+		return nil, err
 	}
-	size, seen := 0, map[string]bool{}
+	size := 0
 	for _, name := range names {
-		if seen[filepath.Clean(name)] {
-			continue
-		}
-		seen[filepath.Clean(name)] = true
 		text, err := a.ReadInputUpTo(name, maxServiceFiles)
 		if err != nil {
 			return nil, cliapp.Configf("%v", err)
@@ -44,7 +29,7 @@ func readServiceFiles(a *cliapp.App, paths []string) (files []*donav1.ServiceFil
 			return nil, err
 		}
 		if size += len(name) + len(text) + listBytes; size > maxServiceFiles {
-			return nil, cliapp.Configf("the files exceed %d bytes in total; apply them in groups", maxServiceFiles)
+			return nil, cliapp.Configf("the files and their ID lists exceed %d bytes in total; apply them in groups", maxServiceFiles)
 		}
 		if name == "-" {
 			name = "stdin"
@@ -57,26 +42,4 @@ func readServiceFiles(a *cliapp.App, paths []string) (files []*donav1.ServiceFil
 		files = append(files, &donav1.ServiceFile{Name: strings.ToValidUTF8(name, "?"), Content: string(text), ResolvedRules: resolved})
 	}
 	return files, nil
-}
-
-// serviceFileNames expands a directory recursively, without hidden entries and schemas.
-func serviceFileNames(path string) (names []string, err error) {
-	if info, _ := os.Stat(path); path == "-" || info == nil || !info.IsDir() {
-		return []string{path}, nil
-	}
-	err = fs.WalkDir(os.DirFS(path), ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || name == "." {
-			return err
-		}
-		base := strings.ToLower(entry.Name())
-		switch hidden := strings.HasPrefix(base, "."); {
-		case hidden && entry.IsDir():
-			return fs.SkipDir
-		case hidden || entry.IsDir() || strings.HasSuffix(base, ".schema.json"):
-		case slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(base)):
-			names = append(names, filepath.Join(path, name))
-		}
-		return nil
-	})
-	return names, err
 }

@@ -58,6 +58,7 @@ var requiredFlags = map[string]string{
 	"rollout start":     "--canary v2 --stable v1",
 	"apply":             "-f -",
 	"diff":              "-f -",
+	"validate":          "-f nowhere",
 	"flag set":          "--percent 10 --variant v2",
 	"policy set":        "--strategy random",
 	"artifact register": "--version 1 --digest sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
@@ -82,7 +83,7 @@ var requiredFlags = map[string]string{
 // withoutHost maps the commands that call no host to their exit code in this test.
 var withoutHost = map[string]int{
 	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
-	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK,
+	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK, "validate": cliapp.ExitConfig,
 	"plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,

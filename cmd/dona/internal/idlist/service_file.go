@@ -14,8 +14,8 @@ import (
 // resolved text, and the size of that text for all uses. Paths are relative to the file.
 func ResolveServiceFile(a *cliapp.App, name string, content []byte) (resolved map[string]string, size int, err error) {
 	readRelative := func(path string) ([]string, error) {
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(filepath.Dir(name), path)
+		if dir, _ := filepath.Split(name); !filepath.IsAbs(path) {
+			path = dir + path // Join would resolve .. without regard to symbolic links
 		}
 		if path == "-" { // not standard input
 			path = "./-"

@@ -66,3 +66,50 @@ func TestDeclarativeGuide(t *testing.T) {
 		s.mustPrint(1, "only when it can serve", ci+"web.yaml --supersede")
 	}
 }
+
+func TestServiceFileDirectories(t *testing.T) {
+	s := newSandbox(t)
+	s.sh(`mkdir -p config/tests shared/team
+		echo 'service: a' >config/a.yaml
+		echo '# service: retired' >config/retired.yaml
+		echo 'kind: Kustomization' | tee config/kustomization.yaml >config/tests/input.yaml
+		echo '{service: b, segments: {s: {match: [user in_file ../ids.txt]}}}' >shared/team/b.yml
+		echo u1 >shared/ids.txt
+		echo 'kind: Other' >outside.yaml
+		ln -s ../shared/team config/team; ln -s team config/twice; ln -s a.yaml config/alias.yaml
+		ln -s .. config/up; ln -s ../../config shared/team/back; ln -s nowhere config/gone`)
+	const exclude = " --exclude '**/kustomization.yaml' --exclude tests/"
+	if got := s.sh("dona validate -f config -f config/a.yaml" + exclude + " 2>warnings"); strings.TrimSpace(got) != "a: valid\nb: valid" {
+		t.Errorf("validated:\n%s", got)
+	}
+	s.mustPrint(0, "skipped config/up: it links to a directory that contains it", "cat warnings")
+	s.mustPrint(0, "skipped a broken link: stat config/gone", "cat warnings")
+	s.mustPrint(3, "config/tests/input.yaml:1:1: ", "dona validate -f config --exclude 'k*.yaml'")
+	s.mustPrint(0, "--exclude typo matches nothing", "dona validate -f config --exclude typo"+exclude)
+	s.mustPrint(3, "no service files remain", "dona validate -f config/a.yaml --exclude '*.yaml'")
+	s.mustPrint(3, "no file defines a service", "dona validate -f config/retired.yaml")
+	s.mustPrint(2, "must be a pattern", "dona validate -f config --exclude '[a'")
+	s.mustPrint(2, "quote each pattern", "dona validate -f config --exclude config/*.yaml")
+
+	s.startHost("--dev")
+	s.mustPrint(1, "has no service", "dona export --all")
+	s.mustPrint(0, "b: applied", "dona apply -f config"+exclude)
+	s.mustPrint(0, "---\nservice: a\n---\nservice: b\nsegments:", "dona export --all")
+	s.mustPrint(0, "a: unchanged\nb: unchanged", "dona export --all | dona apply --prune -f -")
+	s.mustPrint(2, "mutually exclusive", "dona export a --all")
+}
+
+func TestServiceFileEdits(t *testing.T) {
+	s := newSandbox(t)
+	s.startHost("--dev")
+	s.sh("dona flag set shop size --type number --default 20; dona export shop | sed s/20/25/ >shop.yaml; dona apply -f shop.yaml")
+	s.mustPrint(0, "default: 20\n", "dona flag set shop size --default 20 && dona export shop")
+	s.mustPrint(2, "the name 20 reads as a value but stands for 25", "dona flag set shop size --define 20=25")
+
+	s.sh("dona flag set shop size --disabled")
+	s.mustPrint(0, "apply with --enable shop/size", "dona apply -f shop.yaml --prune")
+	s.mustPrint(0, "default: 20\n    disabled: true", "dona export shop")
+	s.mustPrint(5, "impact: enables the flag", "dona diff -f shop.yaml --enable shop/size")
+	s.mustPrint(0, "incident over", "dona apply -f shop.yaml --enable shop/size --reason 'incident over' && dona flag history shop size")
+	s.sh("dona export shop | cmp - shop.yaml")
+}

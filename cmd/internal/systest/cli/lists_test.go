@@ -54,6 +54,12 @@ func TestLongestListFromFile(t *testing.T) {
 	brief(0, fmt.Sprintf("adds listed values of @unit (1): %s\n    impact: removes listed values of @unit (2): ", listedUUID(100_001)), "apply -f config")
 	s.expectDark(client, listedUUID(100_001), true)
 	s.expectDark(client, listedUUID(1), false)
+	brief(0, "web: unchanged", "diff -f config")
+	brief(0, "(100000 values, sha256 ", "flag history web dark")
+	brief(0, "", "flag revert web dark")
+	s.expectDark(client, listedUUID(1), true)
+	s.expectDark(client, listedUUID(100_001), false)
+	brief(0, "web: applied", "apply -f config")
 	brief(0, "disabled", "flag set web dark --disabled")
 	s.expectDark(client, listedUUID(100_001), false)
 }

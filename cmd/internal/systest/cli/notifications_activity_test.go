@@ -59,7 +59,7 @@ func TestFlagChangesAndRolloutStepsAreAnnounced(t *testing.T) {
 	s.registerIdleVariants()
 
 	s.Write("web.yaml", "{service: web, segments: {staff: {match: [email in private@example.com]}}, flags: {dark: {type: bool, default: true}}}")
-	s.sh("dona apply -f web.yaml; dona apply -f web.yaml") // the second changes nothing
+	s.sh("dona apply -f web.yaml --reason launch; dona apply -f web.yaml") // the second changes nothing
 	s.sh("dona flag set web dark --disabled")
 	s.post("ControlPlane/SetFlag", `{"rule":{"service":"web","flag":"dark"},"delete":true,"reason":"cleanup"}`)
 	s.post("Flags/RevertFlag", `{"service":"web","flag":"dark","reason":"mistake"}`)
@@ -80,7 +80,7 @@ func TestFlagChangesAndRolloutStepsAreAnnounced(t *testing.T) {
 	got := strings.Split(strings.ReplaceAll(await("/chat", "v4 is now at 30%"), "[prod-eu] web: ", ""), "\n")
 	slices.Sort(got[:2]) // one apply
 	if want := []string{
-		"flag dark was created ()", "segment staff was created ()",
+		"flag dark was created (launch)", "segment staff was created (launch)",
 		"flag dark was switched off ()", "flag dark was deleted (cleanup)", "flag dark was reverted (mistake)",
 		"started a rollout from v1 to v2", "v2 is now at 10% (step 1 of 3)", "v2 is now at 50% (step 2 of 3)",
 		"started a rollout from v1 to v3", "v3 is now at 20% (step 1 of 2)",
