@@ -193,7 +193,7 @@ func TestHeadersAndSignatureOfATemplate(t *testing.T) {
 func TestInvalidTemplatesAndHeaders(t *testing.T) {
 	for keys, want := range map[string]string{
 		`template: '{{.Summary'`:                                           "unclosed action",
-		`template: '"{{.Headline}}"'`:                                        "can't evaluate field Headline",
+		`template: '"{{.Headline}}"'`:                                      "can't evaluate field Headline",
 		`template: '{"a": {{.Summary}}}'`:                                  "put text in quotes",
 		`template: '"{{.Rollout.Canary}}"'`:                                "fails for alarm.raised, which lacks a field",
 		`template: '[1, {{if .URL}}2{{end}}]'`:                             "not JSON",
