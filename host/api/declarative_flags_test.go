@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"strings"
 	"testing"
@@ -246,4 +247,53 @@ func TestOfflineValidationAgreesWithDiff(t *testing.T) {
 	}
 	reply, err := apply.Validate(serviceFile(flagFile("type: bool, require: [segment(elsewhere)]")))
 	g.expectWarning(g.accepted(reply, err), "the host must have: segment elsewhere")
+}
+
+// The file is what version 0.2.0 exports for these flags.
+func TestApplyOfAReleasedExportChangesNothing(t *testing.T) {
+	const released = `service: web
+segments:
+  s:
+    match:
+      - agent contains a;b
+flags:
+  f:
+    type: json
+    values:
+      value-%s:
+        a: 1
+        b: 2
+    default: value-%[1]s
+  g:
+    type: number
+    values:
+      "20": 20
+      "25": 25
+    default: "20"
+    require:
+      - flag(f) in value-%[1]s
+      - id not_in $me
+    match:
+      - id in a;b,"c d" -> 25
+`
+	hash := fmt.Sprintf("%.4x", sha256.Sum256([]byte(`{"b":2,"a":1}`)))
+	g, file := newGitops(t), fmt.Sprintf(released, hash)
+	g.expectProblems(serviceFile(file), "looks like a list", "looks like a variable", "looks like a list")
+	for _, text := range []string{
+		`flag: "segment:s" type: FLAG_TYPE_SEGMENT targeting {conditions {attribute: "agent" operator: OPERATOR_CONTAINS values: "a;b"}}`,
+		`flag: "f" type: FLAG_TYPE_JSON values {variant: "value-HASH" json: '{"b":2,"a":1}'} default_variant: "value-HASH"`,
+		`flag: "g" type: FLAG_TYPE_NUMBER values {variant: "20" json: "20"} values {variant: "25" json: "25"} default_variant: "20"
+			prerequisites {flag: "f" values: "value-HASH"} prerequisites {attribute: "id" operator: OPERATOR_NOT_IN values: "$me"}
+			targeting {attribute: "id" operator: OPERATOR_IN values: ["a;b", "c d"] variant: "25"}`,
+	} {
+		f := &donav1.FlagRule{}
+		fatal(t, prototext.Unmarshal([]byte(`service: "web" `+strings.ReplaceAll(text, "HASH", hash)), f))
+		_, err := g.client.SetFlag(ctx(t), &donav1.SetFlagRequest{Rule: f})
+		fatal(t, err)
+	}
+	g.expectWarning(g.expectUnchanged(file, withPrune), "is one literal value")
+	g.expectProblems(serviceFile(strings.Replace(file, "id in a;b", "id in a;c", 1)), "looks like a list")
+	if changes := g.apply(strings.Replace(file, `default: "20"`, "default: 30", 1)).Changes; len(changes) != 1 {
+		t.Errorf("after editing the default: %v", changes)
+	}
 }

@@ -132,7 +132,7 @@ func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.F
 	if err := checkRequest(r.request); err != nil {
 		return nil, nil, err
 	}
-	docs, err := parse(r.request.Files)
+	docs, err := parse(r.request.Files, r.requoter(ctx))
 	if err != nil {
 		return nil, nil, err
 	}

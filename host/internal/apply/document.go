@@ -25,10 +25,12 @@ type document struct {
 	file     string
 	root     *yaml.Node
 	problems []*donav1.FileProblem
+	requoted bool
 }
 
 // parse reads all files. One that is not valid YAML yields a document without a service.
-func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
+// requote, which may be nil, can repair a document that has problems.
+func parse(files []*donav1.ServiceFile, requote func(*document) bool) (docs []*document, err error) {
 	budget, resolved := yamldoc.NewBudget(), 0
 	for _, f := range files {
 		roots, p := yamldoc.ParseAll([]byte(f.Content), budget)
@@ -47,12 +49,10 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
 		for _, root := range roots {
-			d := &document{spec: newSpec(), file: f.Name, root: root}
-			d.inspect(false, d.codec().read)
-			if d.rollout != nil && d.hold == nil {
-				d.hold = new(true)
-			} else if d.rollout.GetAuto() && !*d.hold {
-				d.reportf([]string{"policy", "hold_new_variants"}, "must be true with rollout.auto")
+			d := readDocument(f.Name, root)
+			if len(d.problems) > 0 && d.service != "" && requote != nil && requote(d) {
+				d = readDocument(f.Name, root)
+				d.requoted = true
 			}
 			docs = append(docs, d)
 		}
@@ -64,6 +64,17 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 	}
 	rejectDuplicates(docs)
 	return docs, nil
+}
+
+func readDocument(file string, root *yaml.Node) *document {
+	d := &document{spec: newSpec(), file: file, root: root}
+	d.inspect(false, d.codec().read)
+	if d.rollout != nil && d.hold == nil {
+		d.hold = new(true)
+	} else if d.rollout.GetAuto() && !*d.hold {
+		d.reportf([]string{"policy", "hold_new_variants"}, "must be true with rollout.auto")
+	}
+	return d
 }
 
 func rejectDuplicates(docs []*document) {

@@ -14,7 +14,7 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 	if err := checkRequest(req); err != nil {
 		return nil, err
 	}
-	docs, err := parse(req.Files)
+	docs, err := parse(req.Files, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,9 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	if !p.base.exists {
 		p.result.Changes = append(p.result.Changes, &donav1.SettingChange{Path: "service", Action: "create", After: d.service + "\n"})
 	}
+	if d.requoted {
+		p.warn("a stored rule has an unquoted value that looks like a list or a variable but is one literal value; dona validate shows where")
+	}
 	p.compare(stored, p.resolveFlags())
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err
