@@ -13,9 +13,13 @@ import (
 // ResolveServiceFile returns the rules of a service file that use in_file, each with its
 // resolved text, and the size of that text for all uses. Paths are relative to the file.
 func ResolveServiceFile(a *cliapp.App, name string, content []byte) (resolved map[string]string, size int, err error) {
+	dir := filepath.Dir(name)
+	if target, err := filepath.EvalSymlinks(dir); err == nil { // so that .. is the real parent
+		dir = target
+	}
 	readRelative := func(path string) ([]string, error) {
-		if dir, _ := filepath.Split(name); !filepath.IsAbs(path) {
-			path = dir + path // Join would resolve .. without regard to symbolic links
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
 		}
 		if path == "-" { // not standard input
 			path = "./-"
