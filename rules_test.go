@@ -138,7 +138,7 @@ func TestWalls(t *testing.T) {
 // the other direction, as cycles.
 var importers = []struct{ of, are, why string }{
 	{`cmd/dona/internal/\w+cmd`, `cmd/dona/internal/cli`, "command groups are independent; shared code belongs in cliapp"},
-	{`cmd/dona/internal/cliapp`, `cmd/dona/internal/(cli|\w+cmd|archivereport|workload)`, "only commands know about flags and exit codes"},
+	{`cmd/dona/internal/cliapp`, `cmd/dona/internal/(cli|\w+cmd|archivereport|idlist|workload)`, "only commands know about flags and exit codes"},
 	{`host`, `cmd/dona-host|examples/.+`, "package host only connects the components"},
 	{`host/internal/(auditjobs|hostidentity|httpserver|memusage|pluginadapter|pluginadmin|servicejobs)`, `host`, "package host connects its parts"},
 	{`host/internal/(hoststore|loop)`, `host|host/internal/(auditjobs|host\w+|httpserver|pluginadmin|servicejobs)`, "a component gets a store.Store and has a Run method"},

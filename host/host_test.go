@@ -250,6 +250,7 @@ var rare = map[string]bool{
 	"dona_plugin_exits_total": true, "dona_plugin_shed_total": true,
 	"dona_plugin_rejected_answers_total": true, "dona_plugin_log_lines_dropped_total": true,
 	"dona_pool_proxies": true, "dona_pool_source_entries": true, "dona_pool_excluded_proxies": true,
+	"dona_flag_type_errors_total": true,
 }
 
 // use makes the host do a bit of everything, so that every metric has a value.
