@@ -59,7 +59,7 @@ export function useQuery<M extends Method>(method: M, request: Request<M> | null
 }
 
 export type Paging = { index: number; size: number; previous?: () => void; next?: () => void };
-type PagedMethod = "ListServiceSummaries" | "ListProxies" | "ListAuditEntries";
+type PagedMethod = "ListServiceSummaries" | "ListProxies" | "ListAuditEntries" | "ListFlagChanges";
 
 /** Polls one page of a list. Changing the request returns to the first page. */
 export function usePagedQuery<M extends PagedMethod>(

@@ -1,10 +1,10 @@
-import { token } from "./session";
+import { signIn } from "./session";
 import { Store, useStore } from "./store";
 
 function read() {
   const key = /^#key=(\w+)$/.exec(location.hash)?.[1]; // the link that dona ui prints
   if (key) {
-    token.set(key);
+    signIn(key);
     history.replaceState(null, "", "#/");
   }
   const [path = "", query] = location.hash.replace(/^#\/?/, "").split("?");
@@ -28,3 +28,4 @@ export function useParam(name: string): [string, (value: string) => void] {
 
 export const serviceLink = (service = "") => `#/services/${service}`;
 export const rolloutLink = (service = "", id = "") => `${serviceLink(service)}/rollouts/${id}`;
+export const flagLink = (service = "", key = "") => `${serviceLink(service)}/flags/${key}`;

@@ -3,22 +3,25 @@ import type { Caller } from "./api.gen";
 import { Overlays } from "./components/dialog";
 import { Icon } from "./components/icon";
 import { Empty, Notice, Page } from "./components/layout";
+import { isSegment } from "./flags";
 import { capitalize } from "./format";
 import { Audit } from "./pages/audit";
 import { Egress } from "./pages/egress";
+import { Flag } from "./pages/flag";
+import { FlagEditor } from "./pages/flag-editor";
 import { Overview } from "./pages/overview";
 import { Plugins } from "./pages/plugins";
 import { Rollout } from "./pages/rollout";
 import { Service } from "./pages/service";
 import { failing } from "./query";
 import { route } from "./router";
-import { permissions, token } from "./session";
+import { permissions, signOut, token } from "./session";
 import { useStore } from "./store";
 import { toggleTheme } from "./theme";
 
 function Content({ path }: { path: string }) {
   const [error] = useErrorBoundary(reportError);
-  const [section, service, child, id] = path.split("/");
+  const [section, service, child, id, action] = path.replace(/%3A/gi, ":").split("/");
   if (error)
     return (
       <Page title="Error">
@@ -27,8 +30,13 @@ function Content({ path }: { path: string }) {
         </Empty>
       </Page>
     );
-  if (section === "services" && service)
-    return child === "rollouts" ? <Rollout service={service} id={id} /> : <Service service={service} />;
+  if (section === "services" && service) {
+    if (child === "rollouts") return <Rollout service={service} id={id} />;
+    if (child === "new") return <FlagEditor service={service} segment={id === "segment"} />;
+    if (child !== "flags" || !id) return <Service service={service} />;
+    if (action === "edit") return <FlagEditor service={service} flag={id} segment={isSegment(id)} />;
+    return <Flag service={service} flag={id} />;
+  }
   if (section === "plugins") return <Plugins />;
   if (section === "egress") return <Egress />;
   if (section === "audit") return <Audit />;
@@ -100,7 +108,7 @@ export function Shell({ caller }: { caller: Caller }) {
             <Icon name="theme" />
           </button>
           {token.value && (
-            <button type="button" class="quiet" aria-label="Sign out" title="Sign out" onClick={() => token.set("")}>
+            <button type="button" class="quiet" aria-label="Sign out" title="Sign out" onClick={signOut}>
               <Icon name="exit" />
             </button>
           )}

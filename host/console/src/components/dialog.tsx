@@ -48,6 +48,9 @@ function Dialog({ title, wide, busy, children }: Parent & { title: string; wide?
   );
 }
 
+/** Opens a component that renders a Confirm, for a dialog with state of its own. */
+export const openDialog = (dialog: ComponentChildren) => current.set(dialog);
+
 export function showDialog(title: string, content: ComponentChildren) {
   current.set(
     <Dialog title={title} wide>
@@ -61,23 +64,29 @@ export function showDialog(title: string, content: ComponentChildren) {
   );
 }
 
-type Confirmation = {
+type Confirmation = Parent & {
   title: string;
   effect: ComponentChildren;
   verb: string;
   danger?: boolean;
   askReason?: boolean;
+  wide?: boolean;
+  disabled?: boolean;
   /** Performs the action and returns a message that reports its result. */
-  run: (reason?: string) => Promise<string>;
+  run: (reason: string | undefined, fields: Record<string, string>) => Promise<string>;
 };
 
-function Confirm({ title, effect, verb, danger, askReason, run }: Confirmation) {
+export function Confirm({ title, effect, verb, danger, askReason, wide, disabled, run, children }: Confirmation) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");
-  const submit = onSubmit(async ({ reason }) => {
+  // In a tall dialog, the error would be out of view.
+  useLayoutEffect(() => {
+    if (error) document.querySelector("dialog [role=alert]")?.scrollIntoView({ block: "center" });
+  }, [error]);
+  const submit = onSubmit(async ({ reason, ...fields }) => {
     setBusy(true);
     try {
-      announce(await run(reason));
+      announce(await run(reason, fields));
       close();
     } catch (failure) {
       setError((failure as Error).message);
@@ -86,13 +95,14 @@ function Confirm({ title, effect, verb, danger, askReason, run }: Confirmation) 
     refresh();
   });
   return (
-    <Dialog title={title} busy={busy}>
+    <Dialog title={title} wide={wide} busy={busy}>
       <form class="stack" onSubmit={submit}>
         <p class="muted">{effect}</p>
+        {children}
         {askReason && (
           <label>
             Reason
-            <input name="reason" autocomplete="off" placeholder="Optional; saved in the audit log" />
+            <input name="reason" autocomplete="off" placeholder="Optional; saved with the change" />
           </label>
         )}
         {error && <Notice tone="bad">{error}</Notice>}
@@ -100,7 +110,7 @@ function Confirm({ title, effect, verb, danger, askReason, run }: Confirmation) 
           <button type="button" disabled={busy} onClick={close}>
             Cancel
           </button>
-          <button type="submit" disabled={busy} class={danger ? "danger" : "primary"}>
+          <button type="submit" disabled={busy || disabled} class={danger ? "danger" : "primary"}>
             {verb}
           </button>
         </footer>

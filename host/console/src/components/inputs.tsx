@@ -37,6 +37,16 @@ export function Select({ name, value, onChange, options }: Props & { options: st
   );
 }
 
+export function Choice(props: Props & { options: string[] }) {
+  return (
+    // biome-ignore lint/a11y/noLabelWithoutControl: Select renders the control
+    <label>
+      {props.name}
+      <Select {...props} options={props.options.map((option) => [option])} />
+    </label>
+  );
+}
+
 /** Returns a submit handler that passes on the form's text fields. */
 export function onSubmit(handle: (fields: Record<string, string>) => void) {
   return (event: Event) => {

@@ -2,7 +2,7 @@ import { decodeText } from "../api";
 import type { AuditEntry, EvidenceRef } from "../api.gen";
 import { clock, day, num } from "../format";
 import { useQuery } from "../query";
-import { rolloutLink } from "../router";
+import { flagLink, rolloutLink } from "../router";
 import { showDialog } from "./dialog";
 import { Facts, Loaded, type Tone } from "./layout";
 
@@ -87,6 +87,9 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
               <span class="note grow actor">{entry.actor}</span>
               {linkRollouts && entry.kind?.startsWith("rollout.") && (
                 <a href={rolloutLink(entry.service, entry.detail?.id)}>Rollout</a>
+              )}
+              {entry.kind?.startsWith("flag.") && entry.detail?.flag && (
+                <a href={flagLink(entry.service, entry.detail.flag)}>Flag</a>
               )}
               <button type="button" class="link" onClick={() => showEntry(entry)}>
                 {entry.evidence ? "Evidence" : "Details"}

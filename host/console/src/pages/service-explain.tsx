@@ -7,13 +7,13 @@ import { useQuery } from "../query";
 
 function parseAttributes(text: string): Record<string, unknown> {
   if (text.trim().startsWith("{")) return JSON.parse(text);
-  const attributes = new Map<string, string>();
+  const attributes = new Map<string, unknown>();
   for (const [index, line] of text.split("\n").entries()) {
     if (!line.trim()) continue;
     const [, key, value = ""] = /^([^=]+?)\s*=\s*(.*)$/.exec(line.trim()) ?? [];
     if (!key) throw new Error(`line ${index + 1} must have the form name=value`);
     if (attributes.has(key)) throw new Error(`line ${index + 1} repeats ${key}`);
-    attributes.set(key, value);
+    attributes.set(key, /^[[{]/.test(value) ? JSON.parse(value) : value);
   }
   return Object.fromEntries(attributes);
 }
@@ -25,6 +25,7 @@ function Trace({ reply: { endpoint, error, stages = [], flags = [] } }: { reply:
       <p class="note lines">{detail?.join("\n")}</p>
     </>
   );
+  const unusable = [...stages, ...flags].some(({ detail }) => detail?.some((line) => /: wrong type( \(|$)/.test(line)));
   return (
     <>
       {endpoint ? (
@@ -32,7 +33,12 @@ function Trace({ reply: { endpoint, error, stages = [], flags = [] } }: { reply:
           Routed to <strong>{endpoint.variant}</strong> at {endpoint.address}
         </Notice>
       ) : (
-        <Notice tone="warn">{error}</Notice>
+        error && <Notice tone="warn">{error}</Notice>
+      )}
+      {unusable && (
+        <Notice tone="warn">
+          An attribute has the wrong type for a rule below. It satisfies neither the condition nor its negation.
+        </Notice>
       )}
       <Facts
         items={Object.fromEntries([
@@ -80,7 +86,11 @@ export function Explain({ service }: { service: string }) {
         </div>
         <label>
           Attributes
-          <textarea name="attributes" rows={2} placeholder="One name=value per line, or a JSON object" />
+          <textarea
+            name="attributes"
+            rows={2}
+            placeholder={'One name=value per line, such as groups=["beta"], or a JSON object'}
+          />
         </label>
         <div>
           <button type="submit" class="primary">

@@ -1,4 +1,5 @@
 import type { StatusReply } from "../api.gen";
+import { openDialog } from "../components/dialog";
 import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../components/layout";
 import { isLive, RolloutBadge, stateName, stateTone, transition } from "../components/rollout-state";
 import { basisPoints } from "../components/split";
@@ -6,6 +7,8 @@ import { Table } from "../components/table";
 import { count, decimal, errorRate, latency, num, plural, share } from "../format";
 import { useQuery } from "../query";
 import { rolloutLink } from "../router";
+import { usePermissions } from "../session";
+import { StartRollout } from "./rollout-start";
 import { Endpoints } from "./service-endpoints";
 import { Explain } from "./service-explain";
 import { Flags } from "./service-flags";
@@ -124,16 +127,25 @@ function History({ service }: { service: string }) {
 
 export function Service({ service }: { service: string }) {
   const query = useQuery("GetStatus", { service });
-  const config = query.data?.config;
+  const { change } = usePermissions();
+  const status = query.data;
+  const config = status?.config;
   return (
     <Page
       title={service}
       parents={[["Overview", "#/"]]}
       note={config && `${plural(config.endpoints?.length, "endpoint")} · Configuration version ${config.version}`}
       actions={
-        <a class="button" href={`#/audit?service=${service}`}>
-          Audit log
-        </a>
+        <>
+          <a class="button" href={`#/audit?service=${service}`}>
+            Audit log
+          </a>
+          {change && status && (
+            <button type="button" onClick={() => openDialog(<StartRollout service={service} status={status} />)}>
+              Start rollout
+            </button>
+          )}
+        </>
       }
     >
       <Loaded query={query}>

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { onSubmit } from "../components/inputs";
 import { Notice, type Parent } from "../components/layout";
 import { capitalize } from "../format";
-import { token } from "../session";
+import { signIn } from "../session";
 
 export function Splash({ title, children }: Parent & { title: string }) {
   return (
@@ -19,7 +19,7 @@ export function SignIn({ problem }: { problem: string }) {
   const submit = onSubmit(({ secret = "" }) => {
     const valid = /^donaapi_\w+$/.test(secret.trim());
     setMalformed(!valid);
-    if (valid) token.set(secret.trim());
+    if (valid) signIn(secret.trim());
   });
   const error = malformed ? "Paste one API token. It starts with donaapi_." : problem;
   return (

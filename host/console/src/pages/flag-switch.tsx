@@ -1,0 +1,56 @@
+import { type ApiError, call } from "../api";
+import type { FlagRule } from "../api.gen";
+import { confirmAction } from "../components/dialog";
+import { Badge, Facts } from "../components/layout";
+import { served } from "../flags";
+import { usePermissions } from "../session";
+
+/** Disables the flag's current definition, so that a concurrent edit neither blocks this nor is lost. */
+async function disable(service: string, key?: string, reason?: string, retries = 5): Promise<void> {
+  const flag = (await call("GetStatus", { service })).config?.flags?.find((f) => f.flag === key);
+  if (!flag) throw new Error(`${key} has been deleted.`);
+  await call("SetFlag", { rule: { ...flag, service, disabled: true }, expected_version: flag.version, reason }).catch(
+    (error: ApiError) => {
+      if (retries === 0 || !error.message.includes("expected_version")) throw error;
+      return disable(service, key, reason, retries - 1);
+    },
+  );
+}
+
+export const positions = (flag: FlagRule) => ({
+  "When enabled": served(flag, true),
+  "When disabled": served(flag, false),
+});
+
+function confirmToggle(service: string, flag: FlagRule) {
+  const disabled = !flag.disabled;
+  const verb = disabled ? "Disable" : "Enable";
+  confirmAction({
+    title: `${verb} ${flag.flag}?`,
+    verb,
+    danger: disabled,
+    askReason: true,
+    effect: disabled ? "Its rules are kept, but no longer apply." : "Its rules apply to requests again immediately.",
+    children: <Facts items={positions(flag)} />,
+    async run(reason) {
+      if (disabled) await disable(service, flag.flag, reason);
+      else await call("SetFlag", { rule: { ...flag, service, disabled }, expected_version: flag.version, reason });
+      return `${verb}d ${flag.flag}`;
+    },
+  });
+}
+
+export function KillSwitch({ service, flag }: { service: string; flag: FlagRule }) {
+  if (!usePermissions().change)
+    return <Badge tone={flag.disabled ? "neutral" : "good"}>{flag.disabled ? "Disabled" : "Enabled"}</Badge>;
+  return (
+    <button
+      type="button"
+      class="switch"
+      role="switch"
+      aria-checked={!flag.disabled}
+      aria-label={flag.flag}
+      onClick={() => confirmToggle(service, flag)}
+    />
+  );
+}
