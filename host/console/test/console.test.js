@@ -21,7 +21,7 @@ import {
   until,
 } from "./rig.js";
 
-const { DONA_HTTP_LISTEN, TEST_PLUGIN, TEST_PROXY } = process.env;
+const { DONA_HTTP_LISTEN, TEST_PLUGIN, TEST_PROXY, TEST_SCREENSHOTS } = process.env;
 const origin = `https://${DONA_HTTP_LISTEN}`;
 const hostArgs = "--config cluster/dona.yaml --pool-lists-dir lists";
 const markup = "<img src=x onerror=alert(1)></textarea><em>text</em>";
@@ -50,20 +50,57 @@ async function control(verb, reason = "") {
   await confirm(verb);
 }
 
+const link = (name) => page.getByRole("link", { name, exact: true });
+const field = (name) => page.getByLabel(name, { exact: true });
+const definition = () => card("Definition").locator("pre").textContent();
+const stored = async (key) => (await status("web")).config.flags.find((f) => f.flag === key);
+
+async function applyFile(content) {
+  writeFileSync("service.yaml", content);
+  await dona("apply -f service.yaml");
+}
+
+async function addItem(noun, number, text) {
+  await button(`Add ${noun.toLowerCase()}`).click();
+  await field(`${noun} ${number}`).fill(text);
+}
+
+async function save(reason = "") {
+  await button("Review changes").click();
+  await field("Reason").fill(reason);
+  await confirm("Save");
+  await card("Definition").waitFor();
+}
+
 async function submitToken(token) {
   await page.getByLabel("API token").fill(token);
   await button("Sign in").click();
 }
 
-async function signIn(role, scope = "") {
-  const created = JSON.parse(await dona(`token create ${role} --role ${role} ${scope} --json`));
+async function signIn(role, scope = "", name = role) {
+  const created = JSON.parse(await dona(`token create ${name} --role ${role} ${scope} --json`));
   await submitToken(created.token);
   await button("Sign out").waitFor();
   return created;
 }
 
+/** Saves screenshots in the directory that TEST_SCREENSHOTS names. */
+async function photograph(name) {
+  const fullPage = !(await dialog().count());
+  for (const [colorScheme, width] of [
+    ["light", 380],
+    ["dark", 1280],
+    ["light", 1280],
+  ]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    await page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme);
+    await page.screenshot({ path: `${TEST_SCREENSHOTS}/${name}-${colorScheme}-${width}.png`, fullPage });
+  }
+}
+
 /** Runs axe-core in both themes, the dark one on a phone, and checks that markup stayed text. */
-async function inspect() {
+async function inspect(name) {
   await page.waitForFunction(() => !document.querySelector(".skeleton"));
   if (await page.evaluate(() => !window.axe)) await page.evaluate(axe.source);
   for (const [colorScheme, width] of [
@@ -91,6 +128,7 @@ async function inspect() {
     });
   }
   assert.equal(await page.locator("em, img[src=x]").count(), 0);
+  if (name && TEST_SCREENSHOTS) await photograph(name);
 }
 
 function step(name, run) {
@@ -111,8 +149,9 @@ before(async () => {
   Object.assign(process.env, { DONA_IDENTITY: "cluster/admin/operator", DONA_PLUGIN_DIR: `${process.cwd()}/plugins` });
   await sh(`mkdir lists; dona-host init cluster; dona plugin install '${TEST_PLUGIN}'; dona plugin lock markup`);
   host = await startHost(hostArgs);
-  page = await (await launch()).newPage({ ignoreHTTPSErrors: true, reducedMotion: "reduce" });
-  page.setDefaultTimeout(timeout);
+  const context = await (await launch()).newContext({ ignoreHTTPSErrors: true, reducedMotion: "reduce" });
+  context.setDefaultTimeout(timeout);
+  page = await context.newPage();
   page.on("pageerror", (error) => problems.push(error.stack));
   page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && problems.push(message.text()));
 });
@@ -217,6 +256,279 @@ step("flips a flag without losing its rules or a concurrent edit", async () => {
   await page.unrouteAll();
   const { disabled, default_variant } = await flag();
   assert.deepEqual([disabled, default_variant], [true, "raced"]);
+});
+
+step("creates a segment and a flag, and shows their exact definitions", async () => {
+  await link("New segment").click();
+  await field("Name").fill("staff");
+  await field("Owner").fill(markup);
+  await addItem("Rule", 1, "email ends_with @example.com");
+  await inspect("segment-editor");
+  await save();
+  assert.match(await definition(), /email ends_with @example\.com/);
+  await sees(markup, card("Details"));
+  await inspect("segment");
+
+  await open("services/web/new/flag");
+  await field("Name").fill("banner");
+  await page.getByRole("combobox").selectOption("string");
+  await field("Default value").fill("plain");
+  await button("Review changes").click();
+  await sees("banner already exists");
+  await field("Name").fill("theme");
+  await field("Owner").fill("web team");
+  await field("Description").fill(markup);
+  await page.getByLabel("Server only").check();
+  await addItem("Rule", 1, "100% -> split a=1,b=1 by tenant");
+  await addItem("Rule", 2, "city sounds_like Paris -> a");
+  await button("Review changes").click();
+  await sees("sounds_like", page.getByRole("alert"));
+  await field("Rule 2").fill(`segment(staff) and city in "Washington, DC",Paris -> "${markup}"`);
+  await button("Move up rule 2").click();
+  await field("Percentage of units").fill("12.5");
+  await field("Value for that percentage").fill("dark");
+  await button("Review changes").click();
+  await sees("Moves 12.5% of the users that match no rule", dialog());
+  await inspect("review");
+  await confirm("Cancel");
+  assert.equal(await stored("theme"), undefined);
+  await inspect("editor");
+  await save(markup);
+  assert.match(await definition(), /city in "Washington, DC",Paris.*<em>.*\n.*split a=1,b=1 by tenant/);
+  await sees(markup, page.locator(".page-head"));
+  await sees("Server only");
+  await sees("web team", card("Details"));
+  await sees(markup, card("History").locator("p"));
+  await sees("apitoken:admin", card("History"));
+});
+
+step("merges an edit with a concurrent change only on request", async () => {
+  await link("Edit").click();
+  await field("Percentage of units").fill("50");
+  await field("Owner").fill("");
+  await button("Review changes").click();
+  await sees("Moves 37.5%", dialog());
+  await dona("flag set web theme --default theirs --disabled");
+  const theirs = await stored("theme");
+  await button("Save").click();
+  await sees("was changed while you were editing", dialog());
+  await confirm("Cancel");
+  assert.deepEqual(await stored("theme"), theirs);
+  assert.equal(await field("Percentage of units").inputValue(), "50");
+  await inspect("conflict");
+  await button("Continue with my edits").click();
+  await sees("stays disabled");
+
+  // A change to another flag between the last check and Apply is not a conflict.
+  await page.route("**/Apply", (route) => dona("flag set web plain --type bool").then(() => route.continue()), {
+    times: 1,
+  });
+  await save("half");
+  const { rollout_percent, default_variant, disabled } = await stored("theme");
+  assert.deepEqual([rollout_percent, default_variant, disabled], [50, "theirs", true]);
+  assert.doesNotMatch(await definition(), /owner/);
+
+  // The same race on this flag is one.
+  await link("Edit").click();
+  await field("Percentage of units").fill("60");
+  await page.route("**/Apply", (route) => dona("flag set web theme --percent 7").then(() => route.continue()), {
+    times: 1,
+  });
+  await button("Review changes").click();
+  await button("Save").click();
+  await sees("was changed while you were editing", dialog());
+  assert.equal((await stored("theme")).rollout_percent, 7);
+});
+
+step("reverts a change and a deletion", async () => {
+  await open("services/web/flags/theme");
+  await button("Revert").click();
+  await dona("flag set web theme --percent 8");
+  await button("Revert", dialog()).click();
+  await dialog().getByRole("alert").waitFor();
+  await inspect("revert-conflict");
+  await confirm("Cancel");
+  await sees("percent: 8%", card("Definition"));
+  await sees("percent: 8%", card("History"));
+  await control("Revert", "too many");
+  await sees("percent: 7%", card("Definition"));
+  await sees("too many", card("History"));
+  await inspect("flag");
+  await button("Revert to #1").click();
+  await page.getByLabel("Enable the flag").check();
+  await inspect("revert");
+  await confirm("Revert");
+  const first = await stored("theme");
+  assert.deepEqual([first.rollout_percent, first.default_variant, !!first.disabled], [12, "plain", false]);
+  await sees("percent: 12.5%", card("Definition"));
+  await button("Delete").click();
+  await field("Reason").fill("unused");
+  await inspect("delete");
+  await confirm("Delete");
+  await sees("theme does not exist");
+  await sees("unused", card("History"));
+  await control("Revert");
+  await sees("percent: 12.5%", card("Definition"));
+  assert.deepEqual({ ...(await stored("theme")), version: 0 }, { ...first, version: 0 });
+});
+
+step("shows what the switch serves, and keeps values that it does not edit", async () => {
+  await open("services/web");
+  await page.getByRole("switch", { name: "plain" }).click();
+  await field("Reason").fill("incident 7");
+  assert.deepEqual(await dialog().getByRole("definition").allInnerTexts(), ["Always false", "Always false"]);
+  await inspect("switch");
+  await confirm("Disable");
+  await inspect("service");
+  await link("plain").click();
+  await sees("incident 7", card("History"));
+
+  const json = '{"id":12345678901234567890,"list":[1.10,{"a":"},:\\""}]}';
+  await dona(`flag set web limits --type json --define 'big=${json}' --define 'none={}' --default big`);
+  await dona("flag set web huge --type number --default 12345678901234567890");
+  await dona(`flag set web blank --type string --default '' --percent 5 --value $'a\\n\\xe2\\x80\\xa8b'`);
+  for (const key of ["limits", "huge", "blank", "theme", "plain", "segment:staff"]) {
+    await open(`services/web/flags/${key}/edit`);
+    await page.getByRole("heading", { name: `Edit ${key.replace("segment:", "")}` }).waitFor();
+    await button("Review changes").click();
+    await sees("There are no changes to save");
+  }
+
+  await open("services/web/flags/limits/edit");
+  await field("Name 2").fill("empty");
+  await addItem("Rule", 1, 'id in 12345678901234567891 -> {"id":98765432109876543210}');
+  await button("Review changes").click();
+  await sees("is not among the flag's values");
+  await page.getByLabel("Also allow values").check();
+  await inspect("values");
+  await save();
+  const values = (await stored("limits")).values.map((v) => v.json);
+  assert.deepEqual(values.sort(), [json, '{"id":98765432109876543210}', "{}"]);
+  assert.match(await definition(), /id in 12345678901234567891 /);
+});
+
+step("creates a routing flag", async () => {
+  await open("services/web/new/flag");
+  await field("Name").fill("route");
+  await field("Default value").fill("true");
+  await page.getByRole("combobox").selectOption("routing");
+  await field("Percentage of units").fill("1");
+  await field("Variant for that percentage").fill("v1");
+  await save();
+  await sees("variant v1 for 1% of units; otherwise normal routing", card("Details"));
+  await control("Delete");
+});
+
+step("shows unusable attributes, type errors and the last use", async () => {
+  await dona("flag set app adult --type bool --match 'not user.age < 18 -> true'");
+  await open("services/app");
+  await page.getByLabel("Attributes").fill('{"user": {"age": 30}}');
+  await button("Explain").click();
+  await sees(/^true /, card("Explain a request"));
+  await page.getByLabel("Attributes").fill('user={"age": "unknown"}');
+  await button("Explain").click();
+  await sees("An attribute has the wrong type");
+  await sees(/^false .*user\.age is not/s, card("Explain a request"));
+  await inspect("explain");
+  await link("adult").click();
+  await sees("None reported", card("Details"));
+  const { token } = JSON.parse(await dona("token create browser --role evaluator --service app --json"));
+  await page.request.post(`${origin}/services/app/ofrep/v1/evaluate/flags/adult`, {
+    data: { context: { targetingKey: "u1", user: { age: "unknown" } } },
+    headers: { Authorization: `Bearer ${token}` },
+  });
+  await sees("1 type error, the last one");
+  await sees(/^Last use.* ago$/, card("Details"));
+  await inspect("type-errors");
+  await dona("flag delete app adult");
+});
+
+step("keeps long ID lists intact, and explains list attributes on a flag-only service", async () => {
+  const setIDs = (length) => {
+    writeFileSync("ids.txt", Array.from({ length }, (_, i) => `user-${i}`).join("\n"));
+    return dona(
+      "flag set app beta --type bool --match '@unit in_file ids.txt -> true' --match 'groups in beta -> true'",
+    );
+  };
+  const rules = async () => JSON.parse(await dona("export app --json")).content.match(/^ +- .*/gm);
+  await setIDs(5000);
+  const editable = await rules();
+  await open("services/app/flags/beta/edit");
+  await field("Owner").fill("growth");
+  await save();
+  assert.deepEqual(await rules(), editable);
+
+  await setIDs(100_000);
+  const abridged = await rules();
+  assert.equal(abridged[0].split(",").length, 100_000);
+  await open("services/app");
+  await page.getByLabel("Attributes").fill('groups=["x", "beta"]');
+  await button("Explain").click();
+  await sees(/^true /, card("Explain a request"));
+  assert.equal(await card("Explain a request").locator(".notice").count(), 0);
+  await button("Start rollout").click();
+  await sees("There is no variant to roll out");
+  assert.ok(await button("Start").isDisabled());
+  await confirm("Cancel");
+  await link("beta").click();
+  await sees("100000 values", card("Definition"));
+  await page.getByRole("switch").click();
+  await confirm("Disable");
+  await sees("disabled: true", card("History"));
+  await button("Revert").click();
+  await page.getByLabel("Enable the flag").check();
+  await confirm("Revert");
+  await page.getByRole("switch", { checked: true }).waitFor();
+  assert.deepEqual(await rules(), abridged);
+  await link("Edit").click();
+  await sees("too large for the editor");
+  await inspect("large");
+  await dona("flag delete app beta");
+});
+
+step("starts a rollout from the template", async () => {
+  await dona("rollout lift web v2");
+  await open("services/web");
+  await page.getByText("Quarantined").first().waitFor({ state: "detached" });
+  await button("Start rollout").click();
+  await sees("This service has no rollout template");
+  await sees("step: 30s", dialog());
+  await applyFile("{service: web, rollout: {steps: [7, {percent: 30, approve: true}, 100], step: 1h}}");
+  await button("Start").click();
+  await sees("The service changed");
+  await confirm("Cancel");
+  await button("Start rollout").click();
+  await sees("Starts a rollout; step 1 of 3 moves 7% of users to v2");
+  await sees("percent: 30%", dialog());
+  await inspect("rollout");
+  await confirm("Start");
+  await sees("v2 7%", card("Traffic split"));
+  await open("services/web");
+  await button("Start rollout").click();
+  await sees("Wait for it or abort it first");
+  await confirm("Cancel");
+  await dona("rollout abort web");
+});
+
+step("shares the sign-in between tabs until sign-out or 12 idle hours", async () => {
+  const tab = await page.context().newPage();
+  await tab.goto(`${origin}/ui/#key=stale`);
+  await sees("Sign in to Dodona", tab);
+  await tab.goto(`${origin}/ui/#/services/web/flags/segment%3Astaff`);
+  await tab.reload();
+  await sees("email ends_with", tab);
+  await button("Sign out", tab).click();
+  await sees("Sign in to Dodona");
+  assert.equal(await page.evaluate(() => localStorage.length + sessionStorage.length), 0);
+  const { token } = await signIn("admin", "", "second");
+  await sees("email ends_with", tab);
+  await tab.close();
+  await page.evaluate((secret) => localStorage.setItem("session", `${Date.now() - 13 * 3_600_000} ${secret}`), token);
+  await page.reload();
+  await sees("Sign in to Dodona");
+  assert.equal(await page.evaluate(() => localStorage.length), 0);
+  await submitToken(token);
+  await button("Sign out").waitFor();
 });
 
 step("promotes, rolls back, and opens a past rollout", async () => {
@@ -348,20 +660,28 @@ step("lets a viewer change nothing", async () => {
   await until(() => dona("rollout start web --canary v3 --stable v1 --supersede"));
   for (const [path, loaded] of [
     ["services/web", "Flags"],
+    ["services/web/flags/theme", "Definition"],
     ["services/web/rollouts", "Steps"],
     ["plugins", "Installed"],
   ]) {
     await open(path);
     await card(loaded).waitFor();
+    await page.waitForFunction(() => !document.querySelector(".skeleton"));
     assert.equal(
       await page
         .getByRole("switch")
-        .or(button(/Approve|Pause|Promote|Abort|Roll back|Reload|Logs/))
+        .or(button(/Approve|Pause|Promote|Abort|Roll back|Reload|Logs|Start|Revert|Delete/))
+        .or(link(/^(New |Edit)/))
         .count(),
       0,
     );
   }
+  await open("services/web/flags/theme/edit");
+  await sees("Editing requires the admin or deployer role");
   for (const [method, data] of [
+    ["Declarative/Apply", { files: [{ name: "f", content: "{service: web, flags: {intruder: {type: bool}}}" }] }],
+    ["Declarative/Apply", { files: [{ name: "f", content: "{service: web, variant: v2}" }] }],
+    ["Flags/RevertFlag", { service: "web", flag: "theme" }],
     ["ControlPlane/SetFlag", setFlag],
     ["ControlPlane/ControlRollout", { service: "web", action: "ACTION_ROLLBACK" }],
     ["HostAdmin/ReloadPlugin", { kind: "probe", name: "markup" }],
@@ -372,6 +692,7 @@ step("lets a viewer change nothing", async () => {
     });
     assert.equal((await response.json()).code, "permission_denied");
   }
+  assert.equal(await stored("intruder"), undefined);
   await dona(`token revoke ${info.id}`);
   await sees("Sign in to Dodona");
 });
@@ -397,6 +718,13 @@ step("acts as the operator through dona ui, and only with its link", async () =>
   await confirm("Disable");
   await page.getByRole("link", { name: "Audit log" }).click();
   await sees(/admin\/operator.*disabled true/, page.locator(".timeline"));
+  await page.goto(`${local}/ui/#/services/shop/flags/on/edit`);
+  await field("Percentage of units").fill("2");
+  await save();
+  const tab = await page.context().newPage();
+  await tab.goto(`${local}/ui/#/services/shop/flags/on`);
+  await sees("percent: 2%", tab);
+  await tab.close();
   const Authorization = `Bearer ${key}`;
   const post = (method, headers, data = setFlag) => page.request.post(`${local}/dona.v1.${method}`, { data, headers });
   await dona("plugin reload probe/markup");

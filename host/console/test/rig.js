@@ -14,7 +14,8 @@ export async function stopAll() {
   while (cleanups.length) await cleanups.pop()();
 }
 
-export const sh = async (script) => (await promisify(execFile)("bash", ["-ec", script])).stdout.trim();
+export const sh = async (script) =>
+  (await promisify(execFile)("bash", ["-ec", script], { maxBuffer: 16 << 20 })).stdout.trim();
 export const dona = (args) => sh(`dona --timeout 60s ${args}`);
 export const status = async (service) => JSON.parse(await dona(`status ${service} --json`));
 
