@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -57,10 +58,12 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 	d.dona("svid revoke admin/alice --reason stolen")
 	d.dona("attest prune --older-than 0s")
 	d.dona("store backup --archive-only archive.backup")
+	d.write("exported.yaml", d.exportShop())
 	before := d.newerRecords()
 
 	return func() {
 		d.expectRecords(d.newerRecords(), before)
+		d.dona("diff --prune -f exported.yaml") // fails if anything would change
 		d.expectRevoked("alice", d.address)
 		if err := d.runWithToken(revoked.GetToken(), "status shop"); err == nil || !strings.Contains(err.Error(), "token") {
 			t.Errorf("a call with a revoked API token: %v", err)
@@ -85,6 +88,14 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 	}
 }
 
+// flagsSection matches the flags of an export. 0.2.0 lists their unnamed values, and later
+// versions write them inline.
+var flagsSection = regexp.MustCompile(`(?m)^flags:\n( .*\n)*`)
+
+func (d *deployment) exportShop() string {
+	return query(d, &donav1.ExportReply{}, "export shop").GetContent()
+}
+
 // newerRecords returns the state that startWithNewerRecords stores.
 func (d *deployment) newerRecords() map[string]proto.Message {
 	d.t.Helper()
@@ -94,7 +105,7 @@ func (d *deployment) newerRecords() map[string]proto.Message {
 	must(d.t, err)
 	history.Rollouts = slices.DeleteFunc(history.Rollouts, (*donav1.RolloutDetail).GetCurrent)
 	return map[string]proto.Message{
-		"service file":             &donav1.ExportReply{Content: query(d, &donav1.ExportReply{}, "export shop").GetContent()},
+		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},
 		"value flags and segments": &donav1.ConfigSnapshot{Flags: query(d, &donav1.StatusReply{}, "status shop").GetConfig().GetFlags()},
 		"API tokens":               query(d, &donav1.ListApiTokensReply{}, "token list"),
 		"revocations":              identities,
