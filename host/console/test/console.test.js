@@ -344,9 +344,11 @@ step("reverts a change and a deletion", async () => {
   await open("services/web/flags/theme");
   await button("Revert").click();
   await dona("flag set web theme --percent 8");
+  await page.setViewportSize({ width: 380, height: 800 });
   await button("Revert", dialog()).click();
-  await dialog().getByRole("alert").waitFor();
-  await inspect("revert-conflict");
+  const alert = await dialog().getByRole("alert").boundingBox();
+  assert.ok(alert.y + alert.height <= (await dialog().locator("footer").boundingBox()).y, "the error is out of view");
+  await page.setViewportSize({ width: 1280, height: 800 });
   await confirm("Cancel");
   await sees("percent: 8%", card("Definition"));
   await sees("percent: 8%", card("History"));
