@@ -94,7 +94,7 @@ func (h *Host) wire() error {
 		Config: h.receivers, Store: st.Store, Cluster: st.Cluster, HostID: st.HostID,
 		Alarms: &h.alarms, Active: h.activeAlarms, Logger: h.log.Named("notify"), Registerer: h.metrics,
 	})
-	plane.FlagsChanged = notifier.FlagsChanged
+	plane.FlagObserver = notifier
 	var deployments *delivery.Controller
 	rollouts := rollout.New(rollout.Options{
 		Store: actions, Service: plane, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,

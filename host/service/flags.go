@@ -141,6 +141,12 @@ type FlagEdit struct {
 	Before, After *donav1.FlagRule // read-only; nil if the flag does not exist. Before has only the names if it was corrupt.
 }
 
+// A FlagObserver is called once by each transaction that changes a service's flags or
+// segments, after the writes.
+type FlagObserver interface {
+	FlagsChanged(tx store.Tx, service, actor string, edits []FlagEdit) error
+}
+
 // writeFlags is the only writer of flags. The requests are for one service. If action
 // is empty, it is derived from each change.
 func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav1.SetFlagRequest) error {
@@ -189,10 +195,10 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 		}
 		edits = append(edits, edit)
 	}
-	if err := history.Trim(tx); err != nil || p.FlagsChanged == nil {
+	if err := history.Trim(tx); err != nil || p.FlagObserver == nil {
 		return err
 	}
-	return p.FlagsChanged(tx, service, actor, edits)
+	return p.FlagObserver.FlagsChanged(tx, service, actor, edits)
 }
 
 func (p *Plane) putFlag(tx store.Tx, actor string, old, next *statev1.FlagState, damaged bool) error {

@@ -33,9 +33,7 @@ import (
 // Plane reads and writes the service plane's records. It is safe
 // for concurrent use.
 type Plane struct {
-	// FlagsChanged, if set before first use, is called once by each transaction that
-	// changes a service's flags or segments, after the writes.
-	FlagsChanged func(tx store.Tx, service, actor string, edits []FlagEdit) error
+	FlagObserver FlagObserver // optional; set it before first use
 
 	store store.Store
 	audit *audit.Log
