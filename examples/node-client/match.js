@@ -26,8 +26,9 @@ function number(value) {
 }
 
 // Versions, of semver.org 2.0.0. One v before is allowed. An attribute has one to four
-// numbers, and the value of a rule three or four.
-const VERSION = /^v?((?:0|[1-9]\d*)(?:\.(?:0|[1-9]\d*)){0,3})(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+[0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*)?$/;
+// numbers, and may have leading zeros after the first. The value of a rule has three or four,
+// without leading zeros.
+const VERSION = /^v?((?:0|[1-9]\d*)(?:\.\d+){0,3})(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+[0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*)?$/;
 
 function version(value) {
   const found = typeof value === 'string' && VERSION.exec(value);
@@ -35,12 +36,12 @@ function version(value) {
   const ids = found[2] === undefined ? [] : found[2].split('.').map((s) => (/^\d+$/.test(s) ? BigInt(s) : s));
   const core = found[1].split('.').map(BigInt);
   if (core.length === 1 && ids.length > 0) return undefined; // more likely a date
-  return { core: [...core, 0n, 0n, 0n], numbers: core.length, ids };
+  return { core: [...core, 0n, 0n, 0n], normalized: core.length >= 3 && core.join('.') === found[1], ids };
 }
 
 function ruleVersion(value) {
   const v = version(value);
-  return v && v.numbers >= 3 ? v : undefined;
+  return v && v.normalized ? v : undefined;
 }
 
 function before(a, b) {

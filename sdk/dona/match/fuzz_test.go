@@ -111,8 +111,8 @@ func FuzzNumber(f *testing.F) {
 	})
 }
 
-// From semver.org, with the v and the one to four numbers that are allowed here.
-var semverPattern = regexp.MustCompile(`^v?(0|[1-9]\d*)(?:\.(0|[1-9]\d*))?(?:\.(0|[1-9]\d*))?(?:\.(0|[1-9]\d*))?(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
+// From semver.org, with the v, the one to four numbers and the leading zeros that are allowed here.
+var semverPattern = regexp.MustCompile(`^v?(0|[1-9]\d*)(?:\.(\d+))?(?:\.(\d+))?(?:\.(\d+))?(?:-((?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)(?:\.(?:0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*))*))?(?:\+([0-9a-zA-Z-]+(?:\.[0-9a-zA-Z-]+)*))?$`)
 
 // precedence is section 11 of semver.org 2.0.0, word for word and with no thought for
 // speed.
@@ -156,7 +156,8 @@ func FuzzSemver(f *testing.F) {
 		}
 		v, a := semverPattern.FindStringSubmatch(value), semverPattern.FindStringSubmatch(text)
 		less, err := one(t, donav1.TargetingRule_OPERATOR_SEMVER_LT, value)
-		if (err == nil) != (v != nil && v[3] != "") {
+		leadingZero := func(number string) bool { return len(number) > 1 && number[0] == '0' }
+		if (err == nil) != (v != nil && v[3] != "" && !slices.ContainsFunc(v[1:5], leadingZero)) {
 			t.Fatalf("%q: %v; want it to be a version: %v", value, err, v != nil)
 		}
 		if err != nil {

@@ -186,7 +186,7 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
 		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
 		n, parts := semver.ParseLoose(v)
-		if parts < 3 { // released clients cannot read it; package flagrule adds the zeros
+		if parts == 0 || semver.Normalize(v) != v { // released clients cannot read it; package flagrule normalizes it
 			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three or four numbers and no leading zeros", quote(v), name(m.operator))
 		}
 		m.versions = append(m.versions, n)

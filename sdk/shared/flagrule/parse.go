@@ -7,6 +7,7 @@ import (
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/semver"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
@@ -123,7 +124,7 @@ func (s *scanner) comparison(c *donav1.Condition, attribute, hint string) {
 	}
 	if comparesVersions(c.Operator) {
 		for i, value := range c.Values {
-			c.Values[i] = padVersion(value)
+			c.Values[i] = semver.Normalize(value) // the form that released SDKs read
 		}
 	}
 	if c.Operator != donav1.Condition_OPERATOR_BEFORE && c.Operator != donav1.Condition_OPERATOR_AFTER {

@@ -12,16 +12,6 @@ func comparesVersions(op donav1.Condition_Operator) bool {
 	return strings.HasPrefix(op.String(), "OPERATOR_SEMVER_")
 }
 
-// padVersion turns 17 and 17.0 into 17.0.0, which released SDKs can read.
-func padVersion(v string) string {
-	_, parts := semver.ParseLoose(v)
-	if parts == 0 || parts >= 3 {
-		return v
-	}
-	end := strings.IndexAny(v+"+", "-+")
-	return v[:end] + strings.Repeat(".0", 3-parts) + v[end:]
-}
-
 func hasFourPartVersion(f *donav1.FlagRule) bool {
 	conditions := slices.Clone(f.GetPrerequisites())
 	for _, t := range f.GetTargeting() {

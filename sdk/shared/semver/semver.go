@@ -17,11 +17,23 @@ type Version struct {
 // Parse reads a version. One v before it is allowed: tags have it.
 func Parse(s string) (v Version, ok bool) {
 	v, parts := ParseLoose(s)
-	return v, parts == 3
+	return v, parts == 3 && Normalize(s) == s
 }
 
-// ParseLoose is like Parse, but accepts one to four numbers, as in 16.4 or 120.0.6099.109.
-// Missing numbers are 0. It returns how many there are, or 0 if s is invalid.
+// Normalize writes a version with at least three numbers and no leading zeros, so 24.04
+// becomes 24.4.0. It returns other text unchanged.
+func Normalize(s string) string {
+	v, parts := ParseLoose(s)
+	if parts == 0 {
+		return s
+	}
+	start, end := strings.IndexAny(s, "0123456789"), strings.IndexAny(s+"+", "-+")
+	return s[:start] + strings.Join(v.core[:max(parts, 3)], ".") + s[end:]
+}
+
+// ParseLoose is like Parse, but accepts one to four numbers, as in 16.4 or 120.0.6099.109,
+// and leading zeros after the first, as in 24.04. Missing numbers are 0. It returns how many
+// there are, or 0 if s is invalid.
 func ParseLoose(s string) (v Version, parts int) {
 	s = strings.TrimPrefix(s, "v")
 	if at := strings.IndexByte(s, '+'); at >= 0 {
@@ -38,10 +50,11 @@ func ParseLoose(s string) (v Version, parts int) {
 	}
 	v.core = [...]string{"0", "0", "0", "0"}
 	for part := range strings.SplitSeq(s, ".") {
-		if !numeric(part) || part[0] == '0' && part != "0" || parts == len(v.core) {
+		number := cmp.Or(strings.TrimLeft(part, "0"), "0")
+		if !numeric(part) || parts == 0 && number != part || parts == len(v.core) {
 			return v, 0
 		}
-		v.core[parts] = part
+		v.core[parts] = number
 		parts++
 	}
 	if parts == 1 && v.pre != "" { // more likely a date
