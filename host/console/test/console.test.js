@@ -312,6 +312,7 @@ step("merges an edit with a concurrent change only on request", async () => {
   const theirs = await stored("theme");
   await button("Save").click();
   await sees("was changed while you were editing", dialog());
+  await sees("Choose Cancel to see that change", dialog());
   await confirm("Cancel");
   assert.deepEqual(await stored("theme"), theirs);
   assert.equal(await field("Percentage of units").inputValue(), "50");

@@ -29,14 +29,14 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
   async function review() {
     const request = serviceFile(service, [[segment ? "segments" : "flags", joinObject([[name.trim(), draft.json()]])]]);
     // The flag is read after the revision, so a change between the two makes Apply fail.
-    const preview = async () => {
+    const preview = async (hint = "") => {
       const changes = await diff(request);
       const current = await loadFlag(service, key);
       if (current?.definition === base?.definition) return changes;
       if (!flag) throw new Error(`${name} already exists. Choose another name, or edit it on its page.`);
       setConflict(current ?? { definition_json: base?.definition_json });
       throw new Error(
-        `${name} was ${current ? "changed" : "deleted"} while you were editing it. Nothing was saved, and your edits are kept.`,
+        `${name} was ${current ? "changed" : "deleted"} while you were editing it. Nothing was saved, and your edits are kept.${hint}`,
       );
     };
     const shown = await preview();
@@ -55,7 +55,7 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
         </>
       ),
       async run(reason) {
-        await apply({ ...request, reason }, preview);
+        await apply({ ...request, reason }, () => preview(" Choose Cancel to see that change."));
         location.hash = flagLink(service, key);
         return `Saved ${name}`;
       },
