@@ -37,6 +37,9 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(reply.Content) > maxServiceFiles {
+				a.Warnf("the export has %d bytes, and one apply accepts %d; to apply it, split it at the --- lines or move ID lists to files", len(reply.Content), maxServiceFiles)
+			}
 			return a.Print(reply, func() []string { return []string{documentMarker + strings.TrimSuffix(reply.Content, "\n")} })
 		}),
 	}

@@ -95,5 +95,19 @@ func (a *App) DeleteCommand(kind, argument, short string, remove func(c *Conn, i
 
 // ReasonFlag adds --reason to cmd.
 func ReasonFlag(cmd *cobra.Command, reason *string) {
-	cmd.Flags().StringVar(reason, "reason", "", "reason to record in the audit log")
+	cmd.Flags().Var((*oneLine)(reason), "reason", "reason to record in the audit log")
 }
+
+// oneLine is a flag value that joins several lines, such as those of a commit message.
+type oneLine string
+
+func (l *oneLine) Set(text string) error {
+	if strings.ContainsAny(text, "\r\n\t") {
+		text = strings.Join(strings.Fields(text), " ")
+	}
+	*l = oneLine(text)
+	return nil
+}
+
+func (l *oneLine) String() string { return string(*l) }
+func (l *oneLine) Type() string   { return "string" }

@@ -98,5 +98,6 @@ func deleteHistoryCommand(a *cliapp.App, s subject) *cobra.Command {
 }
 
 func reasonFlag(cmd *cobra.Command, reason *string) {
-	cmd.Flags().StringVar(reason, "reason", "", "reason to record in the history")
+	cliapp.ReasonFlag(cmd, reason)
+	cmd.Flags().Lookup("reason").Usage = "reason to record in the history"
 }

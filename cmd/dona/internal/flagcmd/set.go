@@ -201,5 +201,8 @@ func (o *flagOptions) applyValues(f *donav1.FlagRule, all []*donav1.FlagRule) (e
 	if slices.ContainsFunc([]string{"default", "no-default", "value", "variant", "match", "no-match"}, o.changed) {
 		pruneValues(f, all, o.define)
 	}
+	if err == nil && len(f.Values) == 0 {
+		return cliapp.Usagef("flag %s would have no value to serve; add --default, --match or --define", f.Flag)
+	}
 	return err
 }

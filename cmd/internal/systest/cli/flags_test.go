@@ -76,6 +76,8 @@ func TestValueFlagCommands(t *testing.T) {
 		{2, "flag set web dark --match 'a = b -> 7'", "must be true or false"},
 		{2, "flag set web dark --require 'flag(old)'", "is a routing flag"},
 		{2, "flag set web size --type number", "requires --default"},
+		{2, "flag set web size --type number --no-default", "add --default, --match or --define"},
+		{0, "flag set web dark --owner kim --reason \"$(printf 'subject\\n\\nbody')\" >/dev/null && dona flag history web dark", "subject body"},
 		{2, "flag set web size --type number --default 1,5", "must be a number"},
 		{2, "flag set web size --type json --default 5", "object or array"},
 		{2, "flag set web text --type string --default a --match '5% -> a=1,b=1'", "split VALUE=WEIGHT"},

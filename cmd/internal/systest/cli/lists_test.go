@@ -62,6 +62,9 @@ func TestLongestListFromFile(t *testing.T) {
 	brief(0, "web: applied", "apply -f config")
 	brief(0, "disabled", "flag set web dark --disabled")
 	s.expectDark(client, listedUUID(100_001), false)
+
+	brief(0, "", "segment set other beta --match '@unit in_file config/ids.txt'")
+	s.mustPrint(0, "split it at the --- lines", "dona --timeout 2m export --all >all.yaml")
 }
 
 func TestListsInCommandsAndFiles(t *testing.T) {
