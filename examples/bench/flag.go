@@ -93,6 +93,7 @@ func evaluating(s *donav1.ConfigSnapshot) (op func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+	p.RecordUses(func() {}) // as the SDK does
 	unit, attributes, key := units1024(), []decide.Attribute{decide.String("country", "FR")}, flagName(manyFlags/2)
 	return func() {
 		r, err := p.EvaluateFlag(key, &decide.Request{Unit: unit(), Attributes: attributes})
