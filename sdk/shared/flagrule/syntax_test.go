@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
 func TestOtherListNotationsAreRejected(t *testing.T) {
@@ -83,6 +84,9 @@ func FuzzStoredRuleRoundTrip(f *testing.F) {
 			return
 		}
 		c := &donav1.Condition{Subject: &donav1.Condition_Attribute{Attribute: attribute}, Operator: donav1.Condition_Operator(operator%18 + 1), Negate: negate}
+		if comparesVersions(c.Operator) { // a host stores only normalized versions
+			first, second = semver.Normalize(first), semver.Normalize(second)
+		}
 		for _, c.Values = range [][]string{{first}, {first, second}, {second, first}} {
 			if c.Operator == donav1.Condition_OPERATOR_EXISTS {
 				c.Values = nil
