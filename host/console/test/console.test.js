@@ -599,7 +599,7 @@ step("pages and filters proxies, and shows source errors", async () => {
   await sees("1–25 of 30");
   await button("Next").click();
   await sees("26–30 of 30");
-  assert.equal(await card("Proxies").locator("tbody tr").count(), 5);
+  await until(async () => (await card("Proxies").locator("tbody tr").count()) === 5);
   await page.getByLabel("Filter proxies").fill(":9017");
   await until(async () => (await card("Proxies").locator("tbody strong").allInnerTexts()).join() === "127.0.0.1:9017");
   await inspect();
