@@ -53,6 +53,11 @@ func checkFlagHistory(d *deployment, released version, restore func(*deployment)
 		}
 	}
 	expectCountry("CH")
+	d.dona("flag set checkout dark --disabled --reason incident")
+	if !d.status().GetConfig().GetFlags()[0].Disabled {
+		t.Error("a reason kept the kill switch from working on the released host")
+	}
+	d.dona("flag set checkout dark --disabled=false")
 
 	d.stopHost()
 	d.startHost(current)

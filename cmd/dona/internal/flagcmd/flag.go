@@ -51,7 +51,10 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	if err := edit(rule, reply.GetConfig().GetFlags()); err != nil {
 		return nil, err
 	}
-	if request.Info, err = o.editedInfo(c, service, key); err != nil {
+	request.Info, err = o.editedInfo(c, service, key)
+	if err != nil && rule.Disabled && !old.GetDisabled() && !o.setsInfo() { // a reason must not block a kill switch
+		a.Warnf("the reason may not be recorded: %v", err)
+	} else if err != nil {
 		return nil, err
 	}
 	rule.Version = 0
