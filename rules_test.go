@@ -43,6 +43,7 @@ var walls = []struct {
 	{from: "host/limits", to: "host", why: "limits lie at the bottom"},
 	{from: "host/refusal", to: "host", why: "refusal lies at the bottom"},
 	{from: "proto", to: "host", why: "messages know nobody"},
+	{from: "internal", to: "host", why: "the SDK and the plugins import these packages"},
 }
 
 type pkg struct {
@@ -212,7 +213,7 @@ func TestNames(t *testing.T) {
 	if exec.Command("git", "rev-parse", "HEAD").Run() != nil {
 		t.Skip("missing tool: git")
 	}
-	allowed := []string{"proto", "host", "plugins", "sdk", "builtin", "cmd", "examples", "docs", "PLUGINS.md", "README.md",
+	allowed := []string{"proto", "host", "plugins", "sdk", "builtin", "cmd", "internal", "examples", "docs", "PLUGINS.md", "README.md",
 		"Makefile", "go.mod", "go.sum", "buf.yaml", "buf.gen.yaml", "rules_test.go", "links_test.go", "LICENSE"}
 	for _, name := range strings.Fields(output(t, "git", "ls-tree", "--name-only", "HEAD")) {
 		if !strings.HasPrefix(name, ".") && !slices.Contains(allowed, name) {
