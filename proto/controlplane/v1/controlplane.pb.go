@@ -4287,6 +4287,7 @@ type ProxyStatus struct {
 	EgressIp      string                 `protobuf:"bytes,6,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`
 	LastCheckedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_checked_at,json=lastCheckedAt,proto3" json:"last_checked_at,omitempty"`
 	LastError     string                 `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"` // the latest check found that the proxy requires credentials or rejects them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4375,6 +4376,13 @@ func (x *ProxyStatus) GetLastError() string {
 		return x.LastError
 	}
 	return ""
+}
+
+func (x *ProxyStatus) GetAuthFailed() bool {
+	if x != nil {
+		return x.AuthFailed
+	}
+	return false
 }
 
 type UpdateProxyRequest struct {
@@ -5616,7 +5624,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\xfa\x03\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\x9b\x04\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +
@@ -5626,7 +5634,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\tegress_ip\x18\x06 \x01(\tR\begressIp\x12B\n" +
 	"\x0flast_checked_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\rlastCheckedAt\x12\x1d\n" +
 	"\n" +
-	"last_error\x18\b \x01(\tR\tlastError\"\xa6\x01\n" +
+	"last_error\x18\b \x01(\tR\tlastError\x12\x1f\n" +
+	"\vauth_failed\x18\t \x01(\bR\n" +
+	"authFailed\"\xa6\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_NEW\x10\x01\x12\x13\n" +

@@ -478,10 +478,11 @@ func (x *SettingChange) GetMovedBasisPoints() uint32 {
 }
 
 type ExportRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	IncludeSecrets bool                   `protobuf:"varint,2,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"` // do not redact literal secrets; requires the admin role
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportRequest) Reset() {
@@ -519,6 +520,13 @@ func (x *ExportRequest) GetService() string {
 		return x.Service
 	}
 	return ""
+}
+
+func (x *ExportRequest) GetIncludeSecrets() bool {
+	if x != nil {
+		return x.IncludeSecrets
+	}
+	return false
 }
 
 type ExportReply struct {
@@ -621,9 +629,10 @@ const file_dona_v1_apply_proto_rawDesc = "" +
 	"\x05after\x18\x04 \x01(\tR\x05after\x12\x16\n" +
 	"\x06impact\x18\x05 \x03(\tR\x06impact\x12-\n" +
 	"\x12excluded_endpoints\x18\x06 \x03(\tR\x11excludedEndpoints\x12,\n" +
-	"\x12moved_basis_points\x18\a \x01(\rR\x10movedBasisPoints\")\n" +
+	"\x12moved_basis_points\x18\a \x01(\rR\x10movedBasisPoints\"R\n" +
 	"\rExportRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"C\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12'\n" +
+	"\x0finclude_secrets\x18\x02 \x01(\bR\x0eincludeSecrets\"C\n" +
 	"\vExportReply\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\tR\acontent\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\tR\brevision2\xae\x01\n" +

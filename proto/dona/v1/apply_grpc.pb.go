@@ -52,11 +52,12 @@ type DeclarativeClient interface {
 	//
 	// Audit: none.
 	Diff(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyReply, error)
-	// Returns a service's configuration as YAML, with plugin secrets redacted.
+	// Returns a service's configuration as YAML, with plugin secrets redacted by default.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the service name is invalid.
 	// - NOT_FOUND: the service does not exist.
+	// - PERMISSION_DENIED: include_secrets is set, and the caller is not an admin.
 	//
 	// Durability: read-only.
 	//
@@ -130,11 +131,12 @@ type DeclarativeServer interface {
 	//
 	// Audit: none.
 	Diff(context.Context, *ApplyRequest) (*ApplyReply, error)
-	// Returns a service's configuration as YAML, with plugin secrets redacted.
+	// Returns a service's configuration as YAML, with plugin secrets redacted by default.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the service name is invalid.
 	// - NOT_FOUND: the service does not exist.
+	// - PERMISSION_DENIED: include_secrets is set, and the caller is not an admin.
 	//
 	// Durability: read-only.
 	//

@@ -675,6 +675,7 @@ type PluginMember struct {
 	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"` // the one that it has
 	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
 	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // of the pin that this refers to
+	Gone          bool                   `protobuf:"varint,6,opt,name=gone,proto3" json:"gone,omitempty"`         // UNCONFIRMED: it has stopped sending heartbeats
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -742,6 +743,13 @@ func (x *PluginMember) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *PluginMember) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
 }
 
 type PluginPin struct {
@@ -1339,13 +1347,14 @@ const file_dona_v1_cluster_plugins_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12)\n" +
 	"\x10previous_version\x18\x04 \x01(\tR\x0fpreviousVersion\x12\x15\n" +
 	"\x06key_id\x18\x05 \x01(\tR\x05keyId\x12/\n" +
-	"\amembers\x18\x06 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\"\xbd\x02\n" +
+	"\amembers\x18\x06 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\"\xd1\x02\n" +
 	"\fPluginMember\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.dona.v1.PluginMember.StateR\x05state\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x1a\n" +
-	"\brevision\x18\x05 \x01(\x04R\brevision\"\x93\x01\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x12\n" +
+	"\x04gone\x18\x06 \x01(\bR\x04gone\"\x93\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bSTATE_OK\x10\x01\x12\x11\n" +

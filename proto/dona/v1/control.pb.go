@@ -2719,6 +2719,7 @@ type SetFlagRequest struct {
 	ExpectedVersion uint64                 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // the FlagRule.version last read; 0 = unconditional; FAILED_PRECONDITION on a mismatch
 	Reason          string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                           // optional; kept in the flag's history
 	Info            *FlagInfo              `protobuf:"bytes,5,opt,name=info,proto3" json:"info,omitempty"`                                               // absent = keep the stored one
+	DisabledByFile  bool                   `protobuf:"varint,6,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"`  // with rule.disabled: a service file may enable or prune the flag; Apply sets this
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2786,6 +2787,13 @@ func (x *SetFlagRequest) GetInfo() *FlagInfo {
 		return x.Info
 	}
 	return nil
+}
+
+func (x *SetFlagRequest) GetDisabledByFile() bool {
+	if x != nil {
+		return x.DisabledByFile
+	}
+	return false
 }
 
 // What the host keeps beside the definition of a flag or segment. Snapshots omit it.
@@ -4965,6 +4973,7 @@ type StartDeploymentRequest struct {
 	// Absent = 100.
 	MinCapacityPercent *uint32 `protobuf:"varint,7,opt,name=min_capacity_percent,json=minCapacityPercent,proto3,oneof" json:"min_capacity_percent,omitempty"`
 	// RECREATE, BLUE_GREEN: see StartRolloutRequest.standby_seconds.
+	// RECREATE keeps a standby only if this is set.
 	StandbySeconds *uint32 `protobuf:"varint,8,opt,name=standby_seconds,json=standbySeconds,proto3,oneof" json:"standby_seconds,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -5502,10 +5511,11 @@ type StatusReply struct {
 	Checks        *CheckStatus           `protobuf:"bytes,13,opt,name=checks,proto3" json:"checks,omitempty"`                     // absent when the endpoints are not checked
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Quarantined variants that have long had no endpoint. They may be absent from config.
-	DormantVariants []string          `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
-	VariantImages   map[string]string `protobuf:"bytes,16,rep,name=variant_images,json=variantImages,proto3" json:"variant_images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by variant, if a controller reported one
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	DormantVariants   []string          `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
+	VariantImages     map[string]string `protobuf:"bytes,16,rep,name=variant_images,json=variantImages,proto3" json:"variant_images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by variant, if a controller reported one
+	StartingEndpoints []*Endpoint       `protobuf:"bytes,17,rep,name=starting_endpoints,json=startingEndpoints,proto3" json:"starting_endpoints,omitempty"`                                                               // not healthy yet, and therefore absent from config
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -5646,6 +5656,13 @@ func (x *StatusReply) GetDormantVariants() []string {
 func (x *StatusReply) GetVariantImages() map[string]string {
 	if x != nil {
 		return x.VariantImages
+	}
+	return nil
+}
+
+func (x *StatusReply) GetStartingEndpoints() []*Endpoint {
+	if x != nil {
+		return x.StartingEndpoints
 	}
 	return nil
 }
@@ -7111,13 +7128,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12OPERATOR_SEMVER_LT\x10\v\x12\x16\n" +
 	"\x12OPERATOR_SEMVER_GE\x10\f\x12\x11\n" +
 	"\rOPERATOR_CIDR\x10\r\x12\x14\n" +
-	"\x10OPERATOR_MATCHES\x10\x0e\"\xb9\x01\n" +
+	"\x10OPERATOR_MATCHES\x10\x0e\"\xe3\x01\n" +
 	"\x0eSetFlagRequest\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12\x16\n" +
 	"\x06delete\x18\x02 \x01(\bR\x06delete\x12)\n" +
 	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12%\n" +
-	"\x04info\x18\x05 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\"c\n" +
+	"\x04info\x18\x05 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12(\n" +
+	"\x10disabled_by_file\x18\x06 \x01(\bR\x0edisabledByFile\"c\n" +
 	"\bFlagInfo\x12 \n" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
@@ -7456,7 +7474,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resort\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xb9\x06\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xfb\x06\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -7475,7 +7493,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06checks\x18\r \x01(\v2\x14.dona.v1.CheckStatusR\x06checks\x12\x1a\n" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12)\n" +
 	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\x12N\n" +
-	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x1a@\n" +
+	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x12@\n" +
+	"\x12starting_endpoints\x18\x11 \x03(\v2\x11.dona.v1.EndpointR\x11startingEndpoints\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x7f\n" +
@@ -7803,69 +7822,70 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	66,  // 65: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
 	64,  // 66: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
 	89,  // 67: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	65,  // 68: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 69: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 70: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	91,  // 71: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	91,  // 72: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 73: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	44,  // 74: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	69,  // 75: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	54,  // 76: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	56,  // 77: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	16,  // 78: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 79: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 80: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	70,  // 81: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 82: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 83: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	46,  // 84: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	49,  // 85: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 86: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	53,  // 87: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	55,  // 88: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	57,  // 89: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	59,  // 90: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	60,  // 91: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	61,  // 92: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	62,  // 93: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	62,  // 94: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	80,  // 95: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	73,  // 96: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	75,  // 97: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	77,  // 98: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	78,  // 99: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	79,  // 100: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	82,  // 101: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 102: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 103: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	45,  // 104: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	71,  // 105: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 106: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 107: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 108: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	50,  // 109: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 110: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	54,  // 111: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	56,  // 112: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	58,  // 113: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 114: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 115: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 116: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	63,  // 117: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	63,  // 118: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	81,  // 119: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	74,  // 120: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	76,  // 121: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 122: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 123: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 124: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	83,  // 125: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	102, // [102:126] is the sub-list for method output_type
-	78,  // [78:102] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	24,  // 68: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	65,  // 69: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 70: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 71: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	91,  // 72: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	91,  // 73: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 74: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	44,  // 75: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	69,  // 76: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	54,  // 77: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	56,  // 78: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	16,  // 79: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 80: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 81: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	70,  // 82: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 83: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 84: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	46,  // 85: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	49,  // 86: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 87: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	53,  // 88: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	55,  // 89: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	57,  // 90: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	59,  // 91: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	60,  // 92: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	61,  // 93: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	62,  // 94: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	62,  // 95: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	80,  // 96: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	73,  // 97: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	75,  // 98: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	77,  // 99: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	78,  // 100: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	79,  // 101: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	82,  // 102: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 103: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 104: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	45,  // 105: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	71,  // 106: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 107: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 108: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 109: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	50,  // 110: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 111: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	54,  // 112: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	56,  // 113: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	58,  // 114: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 115: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 116: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 117: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	63,  // 118: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	63,  // 119: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	81,  // 120: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	74,  // 121: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	76,  // 122: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 123: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 124: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 125: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	83,  // 126: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	103, // [103:127] is the sub-list for method output_type
+	79,  // [79:103] is the sub-list for method input_type
+	79,  // [79:79] is the sub-list for extension type_name
+	79,  // [79:79] is the sub-list for extension extendee
+	0,   // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }

@@ -316,6 +316,7 @@ type CheckHealth struct {
 	Out             bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"`                                   // left its scope
 	OutMs           int64                  `protobuf:"varint,8,opt,name=out_ms,json=outMs,proto3" json:"out_ms,omitempty"`
 	PassedElsewhere bool                   `protobuf:"varint,9,opt,name=passed_elsewhere,json=passedElsewhere,proto3" json:"passed_elsewhere,omitempty"` // another proxy reached the URL during this run of failures
+	AuthFailed      bool                   `protobuf:"varint,10,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`               // the newest observation that counted was a proxy authentication error
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -409,6 +410,13 @@ func (x *CheckHealth) GetOutMs() int64 {
 func (x *CheckHealth) GetPassedElsewhere() bool {
 	if x != nil {
 		return x.PassedElsewhere
+	}
+	return false
+}
+
+func (x *CheckHealth) GetAuthFailed() bool {
+	if x != nil {
+		return x.AuthFailed
 	}
 	return false
 }
@@ -699,6 +707,7 @@ type ProxyHealth struct {
 	EjectedUntilMs int64           `protobuf:"varint,6,opt,name=ejected_until_ms,json=ejectedUntilMs,proto3" json:"ejected_until_ms,omitempty"` // it failed real traffic; checks cannot restore it before then
 	Unadmitted     bool            `protobuf:"varint,7,opt,name=unadmitted,proto3" json:"unadmitted,omitempty"`                                 // it has never been AVAILABLE
 	NoHandshake    bool            `protobuf:"varint,8,opt,name=no_handshake,json=noHandshake,proto3" json:"no_handshake,omitempty"`            // it has never passed BASIC, so TARGET checks determine its state
+	AuthFailed     bool            `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`               // see ProxyStatus.auth_failed
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -785,6 +794,13 @@ func (x *ProxyHealth) GetUnadmitted() bool {
 func (x *ProxyHealth) GetNoHandshake() bool {
 	if x != nil {
 		return x.NoHandshake
+	}
+	return false
+}
+
+func (x *ProxyHealth) GetAuthFailed() bool {
+	if x != nil {
+		return x.AuthFailed
 	}
 	return false
 }
@@ -1011,7 +1027,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x02\n" +
 	"\vCheckHealth\x12/\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12\x1c\n" +
@@ -1022,7 +1038,10 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\tissued_ms\x18\x06 \x01(\x03R\bissuedMs\x12\x10\n" +
 	"\x03out\x18\a \x01(\bR\x03out\x12\x15\n" +
 	"\x06out_ms\x18\b \x01(\x03R\x05outMs\x12)\n" +
-	"\x10passed_elsewhere\x18\t \x01(\bR\x0fpassedElsewhere\"\xa7\x02\n" +
+	"\x10passed_elsewhere\x18\t \x01(\bR\x0fpassedElsewhere\x12\x1f\n" +
+	"\vauth_failed\x18\n" +
+	" \x01(\bR\n" +
+	"authFailed\"\xa7\x02\n" +
 	"\tCheckSeen\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x12<\n" +
 	"\verror_class\x18\x02 \x01(\x0e2\x1b.controlplane.v1.ErrorClassR\n" +
@@ -1048,7 +1067,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\tbraked_ms\x18\x02 \x01(\x03R\bbrakedMs\x12\x1b\n" +
 	"\tpassed_ms\x18\x03 \x01(\x03R\bpassedMs\"\"\n" +
 	"\bCheckCap\x12\x16\n" +
-	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xa8\x02\n" +
+	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xc9\x02\n" +
 	"\vProxyHealth\x12\x1d\n" +
 	"\n" +
 	"basic_good\x18\x01 \x01(\rR\tbasicGood\x12\x1f\n" +
@@ -1063,7 +1082,9 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
 	"unadmitted\x18\a \x01(\bR\n" +
 	"unadmitted\x12!\n" +
-	"\fno_handshake\x18\b \x01(\bR\vnoHandshake\"l\n" +
+	"\fno_handshake\x18\b \x01(\bR\vnoHandshake\x12\x1f\n" +
+	"\vauth_failed\x18\t \x01(\bR\n" +
+	"authFailed\"l\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x18\n" +

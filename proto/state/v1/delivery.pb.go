@@ -148,6 +148,7 @@ func (x *ArtifactState) GetCreatedMs() int64 {
 type ReleaseState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Release       *v1.Release            `protobuf:"bytes,1,opt,name=release,proto3" json:"release,omitempty"`
+	Older         *Leftovers             `protobuf:"bytes,2,opt,name=older,proto3" json:"older,omitempty"` // the variant's processes when the release was created
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -185,6 +186,13 @@ func (*ReleaseState) Descriptor() ([]byte, []int) {
 func (x *ReleaseState) GetRelease() *v1.Release {
 	if x != nil {
 		return x.Release
+	}
+	return nil
+}
+
+func (x *ReleaseState) GetOlder() *Leftovers {
+	if x != nil {
+		return x.Older
 	}
 	return nil
 }
@@ -338,7 +346,7 @@ func (x *DeploymentState) GetLeftovers() *Leftovers {
 	return nil
 }
 
-// The endpoints that a variant had from another release when a deployment started.
+// The processes that a variant had at an earlier time.
 type Leftovers struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	InstanceIds    []uint64               `protobuf:"fixed64,1,rep,packed,name=instance_ids,json=instanceIds,proto3" json:"instance_ids,omitempty"`    // sorted
@@ -404,9 +412,10 @@ const file_state_v1_delivery_proto_rawDesc = "" +
 	"\rArtifactState\x12-\n" +
 	"\bartifact\x18\x01 \x01(\v2\x11.dona.v1.ArtifactR\bartifact\x12\x1d\n" +
 	"\n" +
-	"created_ms\x18\x02 \x01(\x03R\tcreatedMs\":\n" +
+	"created_ms\x18\x02 \x01(\x03R\tcreatedMs\"e\n" +
 	"\fReleaseState\x12*\n" +
-	"\arelease\x18\x01 \x01(\v2\x10.dona.v1.ReleaseR\arelease\"\xdf\x03\n" +
+	"\arelease\x18\x01 \x01(\v2\x10.dona.v1.ReleaseR\arelease\x12)\n" +
+	"\x05older\x18\x02 \x01(\v2\x13.state.v1.LeftoversR\x05older\"\xdf\x03\n" +
 	"\x0fDeploymentState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x123\n" +
@@ -459,14 +468,15 @@ var file_state_v1_delivery_proto_goTypes = []any{
 var file_state_v1_delivery_proto_depIdxs = []int32{
 	5, // 0: state.v1.ArtifactState.artifact:type_name -> dona.v1.Artifact
 	6, // 1: state.v1.ReleaseState.release:type_name -> dona.v1.Release
-	7, // 2: state.v1.DeploymentState.spec:type_name -> dona.v1.StartDeploymentRequest
-	8, // 3: state.v1.DeploymentState.state:type_name -> dona.v1.Deployment.State
-	4, // 4: state.v1.DeploymentState.leftovers:type_name -> state.v1.Leftovers
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	4, // 2: state.v1.ReleaseState.older:type_name -> state.v1.Leftovers
+	7, // 3: state.v1.DeploymentState.spec:type_name -> dona.v1.StartDeploymentRequest
+	8, // 4: state.v1.DeploymentState.state:type_name -> dona.v1.Deployment.State
+	4, // 5: state.v1.DeploymentState.leftovers:type_name -> state.v1.Leftovers
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_delivery_proto_init() }

@@ -1132,6 +1132,7 @@ type VariantRecord struct {
 	SeenMs             int64                    `protobuf:"varint,10,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`                                      // WAITING: store clock, since when
 	Rolling            bool                     `protobuf:"varint,11,opt,name=rolling,proto3" json:"rolling,omitempty"`                                                  // a controller runs it in a rolling update, so it cannot grow before its promotion
 	Image              string                   `protobuf:"bytes,12,opt,name=image,proto3" json:"image,omitempty"`
+	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"` // its processes when a promotion replaced it
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1250,15 +1251,23 @@ func (x *VariantRecord) GetImage() string {
 	return ""
 }
 
+func (x *VariantRecord) GetServed() *Leftovers {
+	if x != nil {
+		return x.Served
+	}
+	return nil
+}
+
 // svc/<service>/flag/<key>; index svc/<service>/flag.
 type FlagState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rule          *v1.FlagRule           `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"` // rule.version is set when read, from the record's version
-	Info          *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
-	ChangedMs     int64                  `protobuf:"varint,3,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`    // store clock; 0 = unknown
-	LastChange    uint64                 `protobuf:"varint,4,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"` // its number, which outlasts the history
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Rule           *v1.FlagRule           `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"` // rule.version is set when read, from the record's version
+	Info           *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
+	ChangedMs      int64                  `protobuf:"varint,3,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`                  // store clock; 0 = unknown
+	LastChange     uint64                 `protobuf:"varint,4,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`               // its number, which outlasts the history
+	DisabledByFile bool                   `protobuf:"varint,5,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"` // a file with disabled: true was applied since it was last enabled
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FlagState) Reset() {
@@ -1317,6 +1326,13 @@ func (x *FlagState) GetLastChange() uint64 {
 		return x.LastChange
 	}
 	return 0
+}
+
+func (x *FlagState) GetDisabledByFile() bool {
+	if x != nil {
+		return x.DisabledByFile
+	}
+	return false
 }
 
 // flaghistory/<service>/<member>; index flaghistory/<service>, with the member
@@ -1846,7 +1862,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\"\xcd\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\"\xcd\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -1948,7 +1964,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfa\x03\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa7\x04\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -1964,19 +1980,21 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\aseen_ms\x18\n" +
 	" \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\arolling\x18\v \x01(\bR\arolling\x12\x14\n" +
-	"\x05image\x18\f \x01(\tR\x05image\"X\n" +
+	"\x05image\x18\f \x01(\tR\x05image\x12+\n" +
+	"\x06served\x18\r \x01(\v2\x13.state.v1.LeftoversR\x06served\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"\x99\x01\n" +
+	"\rSTAGE_RETIRED\x10\x03\"\xc3\x01\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12%\n" +
 	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12\x1d\n" +
 	"\n" +
 	"changed_ms\x18\x03 \x01(\x03R\tchangedMs\x12\x1f\n" +
 	"\vlast_change\x18\x04 \x01(\x04R\n" +
-	"lastChange\"\xeb\x01\n" +
+	"lastChange\x12(\n" +
+	"\x10disabled_by_file\x18\x05 \x01(\bR\x0edisabledByFile\"\xeb\x01\n" +
 	"\x10FlagChangeRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x14\n" +
@@ -2065,11 +2083,12 @@ var file_state_v1_service_proto_goTypes = []any{
 	(v1.Reason)(0),                // 27: dona.v1.Reason
 	(*v1.Endpoint)(nil),           // 28: dona.v1.Endpoint
 	(v1.VariantStatus_Outcome)(0), // 29: dona.v1.VariantStatus.Outcome
-	(*v1.FlagRule)(nil),           // 30: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),           // 31: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),      // 32: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 33: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 34: dona.v1.Plan
+	(*Leftovers)(nil),             // 30: state.v1.Leftovers
+	(*v1.FlagRule)(nil),           // 31: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),           // 32: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),      // 33: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 34: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 35: dona.v1.Plan
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
@@ -2085,21 +2104,22 @@ var file_state_v1_service_proto_depIdxs = []int32{
 	26, // 10: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
 	0,  // 11: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
 	29, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	30, // 13: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	31, // 14: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	18, // 15: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	18, // 16: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	30, // 17: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	31, // 18: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	32, // 19: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	21, // 20: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	33, // 21: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	34, // 22: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	30, // 13: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	31, // 14: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	32, // 15: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	18, // 16: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	18, // 17: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	31, // 18: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	32, // 19: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	33, // 20: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	21, // 21: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	34, // 22: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	35, // 23: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2107,6 +2127,7 @@ func file_state_v1_service_proto_init() {
 	if File_state_v1_service_proto != nil {
 		return
 	}
+	file_state_v1_delivery_proto_init()
 	file_state_v1_service_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
