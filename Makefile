@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin:$(CURDIR)/$(CACHE)
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
+TEST_TOOLS := $(SERVERS) check_http protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
@@ -35,7 +35,7 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/
 
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
-ALL_PKGS := ./cmd/internal/systest/{cli,twohosts} ./host/pool ./plugins ./builtin ./host/store/redis \
+ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./cmd/internal/systest/{cli,twohosts} ./host/pool ./plugins ./builtin ./host/store/redis \
   ./cmd/dona/internal/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request and storage paths.
@@ -86,6 +86,16 @@ ifdef REMAINING
 else
 	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(ALL_PKGS))
 endif
+
+.PHONY: stress
+stress: CONCURRENCY := -p 1 -parallel 4
+stress: ## repeat tests while pausing their processes; accepts PKGS, RUN, SEED and COUNT; requires Linux
+	@.ci/install ps $(SERVERS)
+	@: >$(CACHE)/pauses.log; first=$(or $(SEED),$$((RANDOM + 1))); \
+	for ((seed = first; seed < first + $(or $(COUNT),3); seed++)); do \
+	  echo "SEED=$$seed"; \
+	  STRESS_SEED=$$seed RAPID_SEED=$$seed .ci/test $@ -tags faults -timeout 60m -run '$(value RUN)' $(TESTFLAGS) $(or $(PKGS),$(SYSTEM_PKGS)); \
+	done
 
 .PHONY: test-kubernetes
 test-kubernetes: ## test dona-kube and the Helm chart against a real API server
@@ -141,7 +151,9 @@ fuzz-short: ## run each fuzz target for 20 seconds
 
 .PHONY: bench
 bench: ## run the benchmarks and update docs/benchmarks.md; JOB=NAME runs one, with options in ARGS
+ifneq ($(JOB),verdict)
 	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,redis-sentinel caddy h2load haproxy nginx traefik wrk)
+endif
 	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/benchmarks.md $(ARGS)
 
 .PHONY: bench-gateway
