@@ -652,6 +652,9 @@ const (
 	ControlRolloutRequest_ACTION_LIFT_QUARANTINE ControlRolloutRequest_Action = 6
 	ControlRolloutRequest_ACTION_ROLLBACK        ControlRolloutRequest_Action = 7 // return to stable and quarantine the canary, also after promotion or abort
 	ControlRolloutRequest_ACTION_APPROVE         ControlRolloutRequest_Action = 8 // approve the step that is awaiting approval
+	// Make the compare gate ignore a deliberate difference until the variant is promoted. If
+	// that difference caused a rollback, this also lifts the quarantine.
+	ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE ControlRolloutRequest_Action = 9
 )
 
 // Enum value maps for ControlRolloutRequest_Action.
@@ -666,17 +669,19 @@ var (
 		6: "ACTION_LIFT_QUARANTINE",
 		7: "ACTION_ROLLBACK",
 		8: "ACTION_APPROVE",
+		9: "ACTION_ACCEPT_DIFFERENCE",
 	}
 	ControlRolloutRequest_Action_value = map[string]int32{
-		"ACTION_UNSPECIFIED":     0,
-		"ACTION_PAUSE":           1,
-		"ACTION_RESUME":          2,
-		"ACTION_PROMOTE_STEP":    3,
-		"ACTION_PROMOTE_ALL":     4,
-		"ACTION_ABORT":           5,
-		"ACTION_LIFT_QUARANTINE": 6,
-		"ACTION_ROLLBACK":        7,
-		"ACTION_APPROVE":         8,
+		"ACTION_UNSPECIFIED":       0,
+		"ACTION_PAUSE":             1,
+		"ACTION_RESUME":            2,
+		"ACTION_PROMOTE_STEP":      3,
+		"ACTION_PROMOTE_ALL":       4,
+		"ACTION_ABORT":             5,
+		"ACTION_LIFT_QUARANTINE":   6,
+		"ACTION_ROLLBACK":          7,
+		"ACTION_APPROVE":           8,
+		"ACTION_ACCEPT_DIFFERENCE": 9,
 	}
 )
 
@@ -1824,6 +1829,7 @@ type VariantWeight struct {
 	Standby       bool     `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                  // serves a request that no variant with weight can serve
 	UnderAnalysis bool     `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"` // a canary: do not eject its endpoints, which would hide their failures
 	Routes        []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                     // a canary: name these routes in the reports of all variants
+	SampleKey     string   `protobuf:"bytes,8,opt,name=sample_key,json=sampleKey,proto3" json:"sample_key,omitempty"`              // a canary: if set, report a CallSample with some calls to all variants
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1911,13 @@ func (x *VariantWeight) GetRoutes() []*Route {
 		return x.Routes
 	}
 	return nil
+}
+
+func (x *VariantWeight) GetSampleKey() string {
+	if x != nil {
+		return x.SampleKey
+	}
+	return ""
 }
 
 // Requests that a rollout checks separately.
@@ -3129,6 +3142,8 @@ type CallOutcome struct {
 	LoadReport    bool                   `protobuf:"varint,11,opt,name=load_report,json=loadReport,proto3" json:"load_report,omitempty"` // counted from an xDS load report: no latency, status or endpoint
 	LastResort    bool                   `protobuf:"varint,12,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"` // the endpoint was used as a last resort
 	Route         string                 `protobuf:"bytes,13,opt,name=route,proto3" json:"route,omitempty"`                              // the name of a Route, or a gRPC method as /package.Service/Method; empty = neither
+	Sample        *CallSample            `protobuf:"bytes,14,opt,name=sample,proto3" json:"sample,omitempty"`                            // set on the calls that the caller selected for the compare gate
+	Sampling      bool                   `protobuf:"varint,15,opt,name=sampling,proto3" json:"sampling,omitempty"`                       // the caller selects such calls, so the compare gate ignores its others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3252,6 +3267,20 @@ func (x *CallOutcome) GetRoute() string {
 		return x.Route
 	}
 	return ""
+}
+
+func (x *CallOutcome) GetSample() *CallSample {
+	if x != nil {
+		return x.Sample
+	}
+	return nil
+}
+
+func (x *CallOutcome) GetSampling() bool {
+	if x != nil {
+		return x.Sampling
+	}
+	return false
 }
 
 // Records that a flag was evaluated for a unit (targeting key).
@@ -4102,7 +4131,8 @@ type ControlRolloutRequest struct {
 	Service       string                       `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Action        ControlRolloutRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=dona.v1.ControlRolloutRequest_Action" json:"action,omitempty"`
 	Reason        string                       `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"` // LIFT_QUARANTINE
+	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`         // LIFT_QUARANTINE, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
+	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"` // ACCEPT_DIFFERENCE: SYMPTOM or SYMPTOM:ROUTE; empty = RolloutStatus.difference
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4165,6 +4195,13 @@ func (x *ControlRolloutRequest) GetVariant() string {
 	return ""
 }
 
+func (x *ControlRolloutRequest) GetDifferences() []string {
+	if x != nil {
+		return x.Differences
+	}
+	return nil
+}
+
 type RolloutStatus struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4189,8 +4226,10 @@ type RolloutStatus struct {
 	CanaryWaiting    uint64                 `protobuf:"varint,20,opt,name=canary_waiting,json=canaryWaiting,proto3" json:"canary_waiting,omitempty"` // calls that have waited a second or longer
 	CanaryStreams    uint64                 `protobuf:"varint,21,opt,name=canary_streams,json=canaryStreams,proto3" json:"canary_streams,omitempty"`
 	CanaryCrashes    uint32                 `protobuf:"varint,22,opt,name=canary_crashes,json=canaryCrashes,proto3" json:"canary_crashes,omitempty"`
-	CanaryFlags      []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"` // after an abort: flags that still route to the canary
-	Automatic        bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                       // the host started it when the canary registered
+	CanaryFlags      []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"`  // after an abort: flags that still route to the canary
+	Automatic        bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                        // the host started it when the canary registered
+	SecondsLeft      uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // compare gate: estimated time until the promotion; 0 = unknown
+	Difference       string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                       // compare gate: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4391,6 +4430,20 @@ func (x *RolloutStatus) GetAutomatic() bool {
 		return x.Automatic
 	}
 	return false
+}
+
+func (x *RolloutStatus) GetSecondsLeft() uint32 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *RolloutStatus) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
 }
 
 type AnalysisResult struct {
@@ -6912,7 +6965,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x18dona/v1/comparison.proto\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\xd1\x04\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -7015,7 +7068,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xe1\x01\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x80\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -7023,7 +7076,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04salt\x18\x04 \x01(\tR\x04salt\x12\x18\n" +
 	"\astandby\x18\x05 \x01(\bR\astandby\x12%\n" +
 	"\x0eunder_analysis\x18\x06 \x01(\bR\runderAnalysis\x12&\n" +
-	"\x06routes\x18\a \x03(\v2\x0e.dona.v1.RouteR\x06routes\"T\n" +
+	"\x06routes\x18\a \x03(\v2\x0e.dona.v1.RouteR\x06routes\x12\x1d\n" +
+	"\n" +
+	"sample_key\x18\b \x01(\tR\tsampleKey\"T\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpath_prefix\x18\x02 \x01(\tR\n" +
@@ -7167,7 +7222,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\x84\x03\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xcd\x03\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -7186,7 +7241,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"loadReport\x12\x1f\n" +
 	"\vlast_resort\x18\f \x01(\bR\n" +
 	"lastResort\x12\x14\n" +
-	"\x05route\x18\r \x01(\tR\x05route\"\xf2\x01\n" +
+	"\x05route\x18\r \x01(\tR\x05route\x12+\n" +
+	"\x06sample\x18\x0e \x01(\v2\x13.dona.v1.CallSampleR\x06sample\x12\x1a\n" +
+	"\bsampling\x18\x0f \x01(\bR\bsampling\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -7289,12 +7346,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
-	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xf2\x02\n" +
+	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xb2\x03\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
-	"\avariant\x18\x04 \x01(\tR\avariant\"\xcd\x01\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\x12 \n" +
+	"\vdifferences\x18\x05 \x03(\tR\vdifferences\"\xeb\x01\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x01\x12\x11\n" +
@@ -7304,7 +7362,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fACTION_ABORT\x10\x05\x12\x1a\n" +
 	"\x16ACTION_LIFT_QUARANTINE\x10\x06\x12\x13\n" +
 	"\x0fACTION_ROLLBACK\x10\a\x12\x12\n" +
-	"\x0eACTION_APPROVE\x10\b\"\xb8\b\n" +
+	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
+	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\"\xfb\b\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -7331,7 +7390,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ecanary_streams\x18\x15 \x01(\x04R\rcanaryStreams\x12%\n" +
 	"\x0ecanary_crashes\x18\x16 \x01(\rR\rcanaryCrashes\x12!\n" +
 	"\fcanary_flags\x18\x17 \x03(\tR\vcanaryFlags\x12\x1c\n" +
-	"\tautomatic\x18\x18 \x01(\bR\tautomatic\"\xc1\x01\n" +
+	"\tautomatic\x18\x18 \x01(\bR\tautomatic\x12!\n" +
+	"\fseconds_left\x18\x19 \x01(\rR\vsecondsLeft\x12\x1e\n" +
+	"\n" +
+	"difference\x18\x1a \x01(\tR\n" +
+	"difference\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -7751,7 +7814,8 @@ var file_dona_v1_control_proto_goTypes = []any{
 	nil,                                  // 88: dona.v1.Release.ConfigEntry
 	nil,                                  // 89: dona.v1.StatusReply.VariantImagesEntry
 	(*Plan)(nil),                         // 90: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 91: google.protobuf.Struct
+	(*CallSample)(nil),                   // 91: dona.v1.CallSample
+	(*structpb.Struct)(nil),              // 92: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
 	84,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
@@ -7788,104 +7852,105 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	41,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
 	40,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
 	39,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	1,   // 34: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 35: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	48,  // 36: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	47,  // 37: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 38: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	91,  // 39: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 40: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 41: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 42: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	51,  // 43: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	47,  // 44: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 45: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	85,  // 46: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	86,  // 47: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	87,  // 48: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	88,  // 49: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 50: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	46,  // 51: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 52: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 53: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 54: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	91,  // 55: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	91,  // 56: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 57: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	50,  // 58: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	52,  // 59: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	58,  // 60: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	68,  // 61: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	69,  // 62: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	72,  // 63: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	67,  // 64: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	66,  // 65: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	64,  // 66: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	89,  // 67: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	24,  // 68: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	65,  // 69: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 70: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 71: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	91,  // 72: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	91,  // 73: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 74: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	44,  // 75: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	69,  // 76: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	54,  // 77: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	56,  // 78: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	16,  // 79: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 80: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 81: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	70,  // 82: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 83: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 84: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	46,  // 85: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	49,  // 86: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 87: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	53,  // 88: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	55,  // 89: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	57,  // 90: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	59,  // 91: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	60,  // 92: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	61,  // 93: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	62,  // 94: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	62,  // 95: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	80,  // 96: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	73,  // 97: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	75,  // 98: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	77,  // 99: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	78,  // 100: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	79,  // 101: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	82,  // 102: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 103: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 104: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	45,  // 105: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	71,  // 106: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 107: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 108: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 109: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	50,  // 110: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 111: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	54,  // 112: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	56,  // 113: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	58,  // 114: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 115: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 116: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 117: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	63,  // 118: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	63,  // 119: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	81,  // 120: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	74,  // 121: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	76,  // 122: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 123: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 124: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 125: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	83,  // 126: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	103, // [103:127] is the sub-list for method output_type
-	79,  // [79:103] is the sub-list for method input_type
-	79,  // [79:79] is the sub-list for extension type_name
-	79,  // [79:79] is the sub-list for extension extendee
-	0,   // [0:79] is the sub-list for field type_name
+	91,  // 34: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 35: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 36: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	48,  // 37: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	47,  // 38: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 39: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	92,  // 40: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 41: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 42: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 43: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	51,  // 44: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	47,  // 45: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 46: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	85,  // 47: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	86,  // 48: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	87,  // 49: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	88,  // 50: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 51: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	46,  // 52: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 53: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 54: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 55: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	92,  // 56: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	92,  // 57: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 58: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	50,  // 59: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	52,  // 60: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	58,  // 61: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	68,  // 62: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	69,  // 63: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	72,  // 64: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	67,  // 65: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	66,  // 66: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	64,  // 67: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	89,  // 68: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	24,  // 69: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	65,  // 70: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 71: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 72: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	92,  // 73: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	92,  // 74: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 75: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	44,  // 76: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	69,  // 77: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	54,  // 78: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	56,  // 79: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	16,  // 80: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 81: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 82: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	70,  // 83: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 84: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 85: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	46,  // 86: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	49,  // 87: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 88: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	53,  // 89: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	55,  // 90: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	57,  // 91: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	59,  // 92: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	60,  // 93: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	61,  // 94: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	62,  // 95: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	62,  // 96: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	80,  // 97: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	73,  // 98: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	75,  // 99: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	77,  // 100: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	78,  // 101: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	79,  // 102: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	82,  // 103: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 104: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 105: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	45,  // 106: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	71,  // 107: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 108: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 109: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 110: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	50,  // 111: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 112: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	54,  // 113: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	56,  // 114: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	58,  // 115: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 116: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 117: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 118: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	63,  // 119: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	63,  // 120: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	81,  // 121: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	74,  // 122: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	76,  // 123: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 124: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 125: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 126: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	83,  // 127: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	104, // [104:128] is the sub-list for method output_type
+	80,  // [80:104] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7893,6 +7958,7 @@ func file_dona_v1_control_proto_init() {
 	if File_dona_v1_control_proto != nil {
 		return
 	}
+	file_dona_v1_comparison_proto_init()
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[17].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),

@@ -403,6 +403,7 @@ type RolloutDetail struct {
 	// recording have no points.
 	Points          []*RolloutPoint `protobuf:"bytes,8,rep,name=points,proto3" json:"points,omitempty"`
 	IntervalSeconds uint32          `protobuf:"varint,9,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // between points; starts at 1 and doubles as needed
+	Comparison      *Comparison     `protobuf:"bytes,10,opt,name=comparison,proto3" json:"comparison,omitempty"`                                  // GetRollout only; absent unless the rollout has the compare gate
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -498,6 +499,13 @@ func (x *RolloutDetail) GetIntervalSeconds() uint32 {
 		return x.IntervalSeconds
 	}
 	return 0
+}
+
+func (x *RolloutDetail) GetComparison() *Comparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
 }
 
 type RolloutPoint struct {
@@ -1284,7 +1292,7 @@ var File_dona_v1_insights_proto protoreflect.FileDescriptor
 
 const file_dona_v1_insights_proto_rawDesc = "" +
 	"\n" +
-	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8c\x01\n" +
+	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x18dona/v1/comparison.proto\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8c\x01\n" +
 	"\x1bListServiceSummariesRequest\x12\x14\n" +
 	"\x05query\x18\x01 \x01(\tR\x05query\x12\x1b\n" +
 	"\tlive_only\x18\x02 \x01(\bR\bliveOnly\x12\x1b\n" +
@@ -1310,7 +1318,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\brollouts\x18\x01 \x03(\v2\x16.dona.v1.RolloutDetailR\brollouts\"=\n" +
 	"\x11GetRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\x94\x03\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xc9\x03\n" +
 	"\rRolloutDetail\x12.\n" +
 	"\x06status\x18\x01 \x01(\v2\x16.dona.v1.RolloutStatusR\x06status\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12&\n" +
@@ -1320,7 +1328,11 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\acurrent\x18\x06 \x01(\bR\acurrent\x12.\n" +
 	"\x13canary_basis_points\x18\a \x01(\rR\x11canaryBasisPoints\x12-\n" +
 	"\x06points\x18\b \x03(\v2\x15.dona.v1.RolloutPointR\x06points\x12)\n" +
-	"\x10interval_seconds\x18\t \x01(\rR\x0fintervalSeconds\"\x85\x01\n" +
+	"\x10interval_seconds\x18\t \x01(\rR\x0fintervalSeconds\x123\n" +
+	"\n" +
+	"comparison\x18\n" +
+	" \x01(\v2\x13.dona.v1.ComparisonR\n" +
+	"comparison\"\x85\x01\n" +
 	"\fRolloutPoint\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12-\n" +
 	"\x06canary\x18\x02 \x01(\v2\x15.dona.v1.VariantStatsR\x06canary\x12-\n" +
@@ -1438,9 +1450,10 @@ var file_dona_v1_insights_proto_goTypes = []any{
 	(*RolloutStatus)(nil),               // 20: dona.v1.RolloutStatus
 	(*VariantStats)(nil),                // 21: dona.v1.VariantStats
 	(*StartRolloutRequest)(nil),         // 22: dona.v1.StartRolloutRequest
-	(*structpb.Struct)(nil),             // 23: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 24: dona.v1.Endpoint
-	(Reason)(0),                         // 25: dona.v1.Reason
+	(*Comparison)(nil),                  // 23: dona.v1.Comparison
+	(*structpb.Struct)(nil),             // 24: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 25: dona.v1.Endpoint
+	(Reason)(0),                         // 26: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	2,  // 0: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
@@ -1451,33 +1464,34 @@ var file_dona_v1_insights_proto_depIdxs = []int32{
 	20, // 5: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
 	22, // 6: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
 	7,  // 7: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	21, // 8: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	21, // 9: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	10, // 10: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	18, // 11: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	11, // 12: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	23, // 13: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	16, // 14: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	24, // 15: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	17, // 16: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	25, // 17: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	0,  // 18: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	3,  // 19: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	5,  // 20: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	8,  // 21: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	12, // 22: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	14, // 23: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	1,  // 24: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	4,  // 25: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	6,  // 26: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	9,  // 27: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	13, // 28: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	15, // 29: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	24, // [24:30] is the sub-list for method output_type
-	18, // [18:24] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	23, // 8: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	21, // 9: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	21, // 10: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	10, // 11: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	18, // 12: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	11, // 13: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	24, // 14: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	16, // 15: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	25, // 16: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	17, // 17: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	26, // 18: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	0,  // 19: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	3,  // 20: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	5,  // 21: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	8,  // 22: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	12, // 23: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	14, // 24: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	1,  // 25: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	4,  // 26: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	6,  // 27: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	9,  // 28: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	13, // 29: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	15, // 30: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	25, // [25:31] is the sub-list for method output_type
+	19, // [19:25] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -1485,6 +1499,7 @@ func file_dona_v1_insights_proto_init() {
 	if File_dona_v1_insights_proto != nil {
 		return
 	}
+	file_dona_v1_comparison_proto_init()
 	file_dona_v1_control_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

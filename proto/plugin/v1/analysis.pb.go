@@ -46,6 +46,7 @@ type EvaluateRequest struct {
 	CanaryAddresses []string             `protobuf:"bytes,14,rep,name=canary_addresses,json=canaryAddresses,proto3" json:"canary_addresses,omitempty"`
 	StableAddresses []string             `protobuf:"bytes,15,rep,name=stable_addresses,json=stableAddresses,proto3" json:"stable_addresses,omitempty"`
 	StepDuration    *durationpb.Duration `protobuf:"bytes,16,opt,name=step_duration,json=stepDuration,proto3" json:"step_duration,omitempty"` // the step's minimum duration
+	Comparison      *v1.Comparison       `protobuf:"bytes,17,opt,name=comparison,proto3" json:"comparison,omitempty"`                         // absent unless the rollout has the compare gate
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -188,6 +189,13 @@ func (x *EvaluateRequest) GetStableAddresses() []string {
 func (x *EvaluateRequest) GetStepDuration() *durationpb.Duration {
 	if x != nil {
 		return x.StepDuration
+	}
+	return nil
+}
+
+func (x *EvaluateRequest) GetComparison() *v1.Comparison {
+	if x != nil {
+		return x.Comparison
 	}
 	return nil
 }
@@ -379,7 +387,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8d\x05\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x18dona/v1/comparison.proto\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x05\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -400,7 +408,10 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\tpreflight\x18\r \x01(\bR\tpreflight\x12)\n" +
 	"\x10canary_addresses\x18\x0e \x03(\tR\x0fcanaryAddresses\x12)\n" +
 	"\x10stable_addresses\x18\x0f \x03(\tR\x0fstableAddresses\x12>\n" +
-	"\rstep_duration\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\fstepDuration\"o\n" +
+	"\rstep_duration\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\fstepDuration\x123\n" +
+	"\n" +
+	"comparison\x18\x11 \x01(\v2\x13.dona.v1.ComparisonR\n" +
+	"comparison\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
@@ -442,7 +453,8 @@ var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*v1.AnalysisQuery)(nil),      // 3: dona.v1.AnalysisQuery
 	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
-	(v1.Verdict)(0),               // 6: dona.v1.Verdict
+	(*v1.Comparison)(nil),         // 6: dona.v1.Comparison
+	(v1.Verdict)(0),               // 7: dona.v1.Verdict
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
 	3, // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
@@ -450,15 +462,16 @@ var file_plugin_v1_analysis_proto_depIdxs = []int32{
 	1, // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
 	1, // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
 	5, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
-	6, // 5: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	5, // 6: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	0, // 7: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	2, // 8: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	6, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
+	7, // 6: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	5, // 7: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	0, // 8: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	2, // 9: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }

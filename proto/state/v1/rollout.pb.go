@@ -72,6 +72,8 @@ type Rollout struct {
 	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
 	WithdrawnShare      uint32                  `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
 	Previous            *Rollout                `protobuf:"bytes,53,opt,name=previous,proto3" json:"previous,omitempty"`                                         // the preceding rollout, while it awaits verification
+	Draw                *CohortDraw             `protobuf:"bytes,54,opt,name=draw,proto3" json:"draw,omitempty"`
+	FullShareFailures   uint32                  `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -433,6 +435,20 @@ func (x *Rollout) GetPrevious() *Rollout {
 		return x.Previous
 	}
 	return nil
+}
+
+func (x *Rollout) GetDraw() *CohortDraw {
+	if x != nil {
+		return x.Draw
+	}
+	return nil
+}
+
+func (x *Rollout) GetFullShareFailures() uint32 {
+	if x != nil {
+		return x.FullShareFailures
+	}
+	return 0
 }
 
 type QueryFailures struct {
@@ -1351,7 +1367,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xe0\x0e\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"\xba\x0f\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1411,7 +1427,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"reinstated\x183 \x01(\bR\n" +
 	"reinstated\x12'\n" +
 	"\x0fwithdrawn_share\x184 \x01(\rR\x0ewithdrawnShare\x12-\n" +
-	"\bprevious\x185 \x01(\v2\x11.state.v1.RolloutR\bprevious\">\n" +
+	"\bprevious\x185 \x01(\v2\x11.state.v1.RolloutR\bprevious\x12(\n" +
+	"\x04draw\x186 \x01(\v2\x14.state.v1.CohortDrawR\x04draw\x12.\n" +
+	"\x13full_share_failures\x187 \x01(\rR\x11fullShareFailures\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
@@ -1531,8 +1549,9 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*v1.StartRolloutRequest)(nil), // 13: dona.v1.StartRolloutRequest
 	(v1.RolloutStatus_State)(0),    // 14: dona.v1.RolloutStatus.State
 	(*v1.AnalysisResult)(nil),      // 15: dona.v1.AnalysisResult
-	(*v1.OpenCalls)(nil),           // 16: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 17: dona.v1.Verdict
+	(*CohortDraw)(nil),             // 16: state.v1.CohortDraw
+	(*v1.OpenCalls)(nil),           // 17: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 18: dona.v1.Verdict
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
 	13, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
@@ -1543,26 +1562,27 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
 	15, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	3,  // 8: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	16, // 9: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	10, // 10: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	10, // 11: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	10, // 12: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	10, // 13: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	10, // 14: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	7,  // 15: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	5,  // 16: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	6,  // 17: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	6,  // 18: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	9,  // 19: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	10, // 20: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	12, // 21: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	17, // 22: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	16, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	3,  // 9: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	17, // 10: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	10, // 11: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	10, // 12: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	10, // 13: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	10, // 14: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	10, // 15: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	7,  // 16: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	5,  // 17: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	6,  // 18: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	6,  // 19: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	9,  // 20: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	10, // 21: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	12, // 22: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	18, // 23: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -1570,6 +1590,7 @@ func file_state_v1_rollout_proto_init() {
 	if File_state_v1_rollout_proto != nil {
 		return
 	}
+	file_state_v1_comparison_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
