@@ -99,12 +99,13 @@ type Pick struct {
 	Endpoint Endpoint
 	Decision Decision
 
-	service *Service
-	program *decide.Program
-	load    *plan.Load
-	ended   func(Outcome, bool) // of the observer, or nil
-	index   int32
-	_       [12]byte // a multiple of 16 bytes is copied without overlapping moves, which stall
+	service  *Service
+	program  *decide.Program
+	load     *plan.Load
+	ended    func(Outcome, bool) // of the observer, or nil
+	index    int32
+	assigned assignment
+	_        [4]byte // a multiple of 16 bytes is copied without overlapping moves, which stall
 }
 
 // Outcome is the result of a call. Rollouts and outlier ejection use it.
@@ -119,9 +120,9 @@ type Outcome struct {
 
 // Done ends the call and queues its outcome for the host. It never blocks, and does nothing if
 // the pick has already ended.
-func (p *Pick) Done(o Outcome) { p.done(o, "") }
+func (p *Pick) Done(o Outcome) { p.done(o, "", p.sample("")) }
 
-func (p *Pick) done(o Outcome, route string) {
+func (p *Pick) done(o Outcome, route string, sample report.Sample) {
 	if p.load == nil {
 		return
 	}
@@ -136,7 +137,12 @@ func (p *Pick) done(o Outcome, route string) {
 	}
 	p.load.End()
 	p.load = nil
-	p.service.client.reporter.Outcome(p.program, p.index, report.Outcome{Success: o.Success, Latency: o.Latency, Code: o.Code, Route: route})
+	outcome := report.Outcome{Success: o.Success, Latency: o.Latency, Code: o.Code, Route: route}
+	if reporter := p.service.client.reporter; sample.Share != 0 {
+		reporter.Sampled(p.program, p.index, outcome, sample)
+	} else {
+		reporter.Outcome(p.program, p.index, outcome)
+	}
 	if p.ended != nil {
 		p.ended(o, true)
 	}
@@ -156,20 +162,23 @@ func (p *Pick) Abandon(waited time.Duration) {
 }
 
 // report ends the pick of a tracked call.
-func (p *Pick) report(r flight.Result) {
+func (p *Pick) report(r flight.Result, sample report.Sample) {
 	switch r.Class {
 	case flight.Unreported:
 		p.Cancel()
 	case flight.Abandoned:
 		p.Abandon(r.Latency)
 	default:
-		p.done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route)
+		p.done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route, sample)
 	}
 }
 
 func init() {
 	flight.SetOf = func(service any) *flight.Set { return &service.(*Service).calls }
-	flight.Report = func(pick any, r flight.Result) { pick.(*Pick).report(r) }
+	flight.Report = func(pick any, r flight.Result) {
+		p := pick.(*Pick)
+		p.report(r, p.sample(r.Route))
+	}
 	flight.LastResorts = func(service any) []flight.LastResort { return service.(*Service).lastResorts() }
 }
 

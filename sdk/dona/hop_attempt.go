@@ -33,10 +33,11 @@ type attempt struct {
 	grpcDeadline time.Time
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
-	refused      bool       // the endpoint refused the connection
-	method       string     // the path of a gRPC or gRPC-Web request
-	grpc         bool       // the response is gRPC or gRPC-Web
-	web          *webFrames // nil unless the response is gRPC-Web
+	received     atomic.Bool // part of the response body has arrived
+	refused      bool        // the endpoint refused the connection
+	method       string      // the path of a gRPC or gRPC-Web request
+	grpc         bool        // the response is gRPC or gRPC-Web
+	web          *webFrames  // nil unless the response is gRPC-Web
 
 	resp   *http.Response
 	body   io.ReadCloser
@@ -66,12 +67,19 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	out := a.outgoing(body)
 	a.hop.service.calls.Begin(&a.call)
 	if resp, err = base.RoundTrip(out); err == nil {
+		a.hop.service.calls.Protocols.Responded(a.call.Duplex)
 		a.wrap(resp)
 		return resp, false, nil
 	}
 	how := a.ending(flight.Unreachable)
 	if invalidRequest(err) {
 		how = flight.CallerError
+	}
+	var op *net.OpError
+	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
+	blameless := how == flight.Unreachable && (flight.Exhausted(err) || a.wrongProtocol(err, unsent))
+	if blameless {
+		a.pick.Cancel() // so that end reports nothing
 	}
 	result := a.end(how, flight.Status{})
 	a.releaseContext()
@@ -85,13 +93,18 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	case how == flight.CallerError:
 		return nil, false, &RequestError{err}
 	}
-	var op *net.OpError
-	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
-	if how == flight.Unreachable && unsent {
+	if how == flight.Unreachable && unsent && !blameless {
 		a.refused = flight.Refused(err)
 		a.pick.program.Unreachable(a.pick.index, a.refused)
 	}
 	return nil, how == flight.Unreachable && (unsent || safeMethod(a.req.Method)), err
+}
+
+// wrongProtocol reports whether an endpoint rejected an outside client's choice of protocol.
+// With TLS, it does so during the handshake.
+func (a *attempt) wrongProtocol(err error, unsent bool) bool {
+	rejected := !unsent && a.out.Context().Err() == nil || strings.Contains(err.Error(), "no application protocol")
+	return rejected && a.hop.inbound != nil && a.hop.service.calls.Protocols.Unsupported(a.call.Duplex)
 }
 
 // outgoing prepares the tracked call and the request for the endpoint.
@@ -194,10 +207,15 @@ func (a *attempt) ending(otherwise flight.Ending) flight.Ending {
 
 func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	result, first := a.call.End(how, status)
-	if first && a.hop.visit != nil && a.hop.visit.misrouted(a.resp, a.pick.Endpoint.Variant) {
+	if !first {
+		return result
+	}
+	// The compare gate must see a missing route even if another variant then serves it.
+	sample := a.sample(how == flight.Completed)
+	if (sample.Share == 0 || sample.ForeignAsset) && a.hop.visit != nil && a.hop.visit.misrouted(a.resp, a.pick.Endpoint.Variant) {
 		a.pick.Cancel()
-	} else if first {
-		a.pick.report(result)
+	} else {
+		a.pick.report(result, sample)
 	}
 	return result
 }

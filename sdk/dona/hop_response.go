@@ -63,6 +63,9 @@ func (a *attempt) Read(p []byte) (int, error) {
 		a.call.Blocked(true)
 	}
 	n, err := a.body.Read(p)
+	if n > 0 {
+		a.received.Store(true)
+	}
 	if err != nil && a.resetEndsRejection(err) {
 		err = io.EOF
 	}

@@ -27,6 +27,7 @@ type Service struct {
 
 	calls     flight.Set
 	outliers  outliers
+	sampler   sampler
 	confirmed confirmations
 
 	readyOnce, freshOnce sync.Once
@@ -105,6 +106,9 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error 
 		pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
 		d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
 		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load
+		if key, share := p.Sampling(&res); share != 0 {
+			pick.assigned = newAssignment(key, share, req.Unit)
+		}
 	}
 	if res.TypeErrors != 0 {
 		s.attributeErrors.Add(uint64(res.TypeErrors))

@@ -27,6 +27,10 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Respo
 	current := v.tag(assigned.Endpoint.Variant)
 	if v.fromPage && len(v.tags) > 0 && v.tags[0] != current && assigned.Decision.Kind != KindFlagTargeting && v.revisit(req.Context(), h, v.tags[0], false) {
 		assigned.Cancel()
+		// The request still counts for its cohort. Leaving it out would remove the visitors with
+		// open pages from only one side of the comparison.
+		v.next.assigned = assigned.assigned
+		v.next.assigned.pinned = true
 	}
 	resp, err := h.send(base, req)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
+	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
@@ -36,6 +37,7 @@ type Program struct {
 	weights     []weight
 	weightsKey  string
 	canary      string          // the variant that a rollout is analysing
+	sampleKey   uint64          // hash of its sample key; 0 = none
 	fractional  bool            // weights are in basis points
 	routed      map[string]bool // by variant; see Withdrawn
 	keys        *bucket.Table   // weights first, then flags
@@ -218,6 +220,9 @@ func (c *compiler) weights(all []*donav1.VariantWeight) error {
 		}
 		if w.GetUnderAnalysis() {
 			c.p.canary = w.GetVariant()
+			if key := w.GetSampleKey(); key != "" {
+				c.p.sampleKey = hash.Sum(hash.Offset, key)
+			}
 		}
 		c.p.weights = append(c.p.weights, weight{name: w.GetVariant(), variant: c.variant(w.GetVariant()), weight: share, standby: w.GetStandby()})
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
@@ -26,13 +27,14 @@ type View struct {
 	constrained bool     // a list applied
 	legal       int      // endpoints in legal regions that do not drain
 
-	pools      []*pool // by variant; nil = none legal
-	only       int32   // the variant, when a single one can serve; else -1
-	all        *pool   // all variants that can serve
-	shares     []share // usable weights in list order
-	shareTotal uint64
-	fallbacks  []int32  // variants for failover: those with weight, heaviest first, then standby
-	resorts    []resort // in order of preference
+	pools       []*pool // by variant; nil = none legal
+	only        int32   // the variant, when a single one can serve; else -1
+	all         *pool   // all variants that can serve
+	shares      []share // usable weights in list order
+	shareTotal  uint64
+	canaryShare uint16   // in basis points; 0 unless its calls are sampled
+	fallbacks   []int32  // variants for failover: those with weight, heaviest first, then standby
+	resorts     []resort // in order of preference
 
 	nothing   refusal
 	noVariant error
@@ -169,8 +171,23 @@ func (p *Program) newView(requested, ingress []string) *View {
 			v.shares = append(v.shares, share{w.variant, v.shareTotal})
 		}
 	}
+	for _, w := range p.weights {
+		if p.sampleKey != 0 && w.name == p.canary && w.weight > 0 && usable(w) {
+			v.canaryShare = uint16(bucket.Buckets * uint64(w.weight) / v.shareTotal)
+		}
+	}
 	p.prepareErrors(v)
 	return v
+}
+
+// Sampling returns the key for hashing units, and the chance in basis points that a successful
+// decision had of selecting the canary. The share is 0 if the traffic split did not decide, or
+// if no rollout requests samples.
+func (p *Program) Sampling(res *Result) (key uint64, share uint16) {
+	if res.Kind != KindWeight {
+		return 0, 0
+	}
+	return p.sampleKey, res.View.canaryShare
 }
 
 func (p *Program) prepareErrors(v *View) {

@@ -111,7 +111,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 			req.Tried = append(req.Tried, p.allDown(pick.Endpoint.Variant)...)
 		}
 		next, err := p.service.Failover(ctx, req, pick.Decision)
-		if variant := pick.Endpoint.Variant; next.Endpoint.Variant == variant || ctx.Err() != nil || slices.Contains(h.unreachable, variant) {
+		if variant := pick.Endpoint.Variant; next.Endpoint.Variant == variant || ctx.Err() != nil || slices.Contains(h.unreachable, variant) || flight.Exhausted(p.problem) {
 			pick.Cancel()
 		} else {
 			h.unreachable = append(slices.Clip(h.unreachable), variant)

@@ -46,6 +46,8 @@ type Set struct {
 	Publish func(service string, open []*donav1.OpenCalls)
 	Routes  Routes
 
+	Protocols Protocols
+
 	mu        sync.Mutex
 	head      *Call
 	armed     bool

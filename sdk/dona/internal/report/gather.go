@@ -33,6 +33,7 @@ const auditPeriod = 10
 type gather struct {
 	calls     map[callKey]*uint32 // successes
 	failures  map[callKey]*uint32 // and abandoned calls; they share maxCalls with the successes
+	samples   []sampledCall       // so do these
 	exposures map[exposureKey]*exposed
 	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
@@ -87,17 +88,19 @@ func newGather() *gather {
 	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{}}
 }
 
-func (g *gather) items() int { return len(g.calls) + len(g.failures) + g.exposed + len(g.audits) }
+func (g *gather) callItems() int { return len(g.calls) + len(g.failures) + len(g.samples) }
+
+func (g *gather) items() int { return g.callItems() + g.exposed + len(g.audits) }
 
 func (g *gather) half() bool {
-	return len(g.calls)+len(g.failures) > maxCalls/2 || g.exposed > maxExposures/2 || len(g.audits) > maxAudits/2
+	return g.callItems() > maxCalls/2 || g.exposed > maxExposures/2 || len(g.audits) > maxAudits/2
 }
 
 // add takes in one event and returns how many things had no room.
 func (g *gather) add(e *event, now time.Time) (lost uint64) {
 	if e.view == nil {
 		code, route := e.text[:len(e.text)-int(e.missed)], e.text[len(e.text)-int(e.missed):]
-		if len(g.calls)+len(g.failures) >= maxNamed {
+		if g.callItems() >= maxNamed {
 			route = ""
 		} else if e.unitLen > 0 {
 			route = unique.Make(string(e.unit[:e.unitLen])).Value()
@@ -106,7 +109,7 @@ func (g *gather) add(e *event, now time.Time) (lost uint64) {
 		if !e.success {
 			return g.addFailure(k)
 		}
-		return count(g.calls, k, maxCalls-len(g.failures))
+		return count(g.calls, k, maxCalls-len(g.failures)-len(g.samples))
 	}
 	if e.unitLen != 0 {
 		lost += g.expose(e, now)
@@ -131,8 +134,8 @@ func (g *gather) addFailure(k callKey) (lost uint64) {
 	if len(g.failures) > maxCalls/2 && k.latency > 0 {
 		k.latency = 1 << (bits.Len64(k.latency) - 1)
 	}
-	lost = count(g.failures, k, maxCalls)
-	if len(g.calls)+len(g.failures) > maxCalls {
+	lost = count(g.failures, k, maxCalls-len(g.samples))
+	if g.callItems() > maxCalls {
 		for success, n := range g.calls {
 			delete(g.calls, success)
 			return uint64(*n)
@@ -233,6 +236,15 @@ func round(us uint64) uint64 {
 	return us
 }
 
+func (k callKey) outcome(caller string, count uint32) *donav1.CallOutcome {
+	e := k.program.Endpoint(k.endpoint)
+	return &donav1.CallOutcome{
+		Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
+		UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: count,
+		LastResort: k.program.LastResort(k.endpoint), Route: k.route, Sampling: true,
+	}
+}
+
 // fill turns what was gathered into the items of a batch.
 func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 	for _, calls := range []map[callKey]*uint32{g.calls, g.failures} {
@@ -241,13 +253,13 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 			if k.abandoned {
 				list = &b.Abandoned
 			}
-			e := k.program.Endpoint(k.endpoint)
-			*list = append(*list, &donav1.CallOutcome{
-				Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
-				UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: *n,
-				LastResort: k.program.LastResort(k.endpoint), Route: k.route,
-			})
+			*list = append(*list, k.outcome(caller, *n))
 		}
+	}
+	for _, s := range g.samples {
+		call := s.outcome(caller, 1)
+		call.Sample = s.proto()
+		b.Calls = append(b.Calls, call)
 	}
 	b.Exposures = g.exposureItems()
 	for k, n := range g.audits {

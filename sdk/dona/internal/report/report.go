@@ -212,8 +212,12 @@ func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, ab
 
 func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandoned bool) {
 	e.program, e.view, e.endpoint, e.denied = p, nil, endpoint, abandoned
-	e.success, e.latency, e.text = o.Success, uint32(min(max(0, o.Latency.Microseconds()), math.MaxUint32)), o.Code
+	e.success, e.latency, e.text = o.Success, microseconds(o.Latency), o.Code
 	e.setRoute(o.Route)
+}
+
+func microseconds(d time.Duration) uint32 {
+	return uint32(min(max(0, d.Microseconds()), math.MaxUint32))
 }
 
 // rouse wakes the folder when it sleeps, and hurries it each time half a ring was

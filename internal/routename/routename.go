@@ -1,0 +1,89 @@
+// Package routename groups request paths into routes for the compare gate. The SDK calls it
+// for each request that it samples.
+package routename
+
+import (
+	"cmp"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+const (
+	// MaxLen is the longest name of a route, in bytes.
+	MaxLen = 128
+
+	maxMethodLen  = 16
+	maxSegmentLen = 40
+	minHashLen    = 8
+	minTokenLen   = 16
+)
+
+// Of names the group of requests that a request belongs to, such as "GET /orders/*".
+// Segments that look like IDs, tokens or email addresses become "*", so they never leave the
+// caller. The name is printable ASCII.
+func Of(method, urlPath string) string {
+	var buffer [MaxLen]byte
+	name := append(buffer[:0], cmp.Or(method[:min(len(method), maxMethodLen)], "GET")...)
+	name = append(name, ' ')
+	for segment := range strings.SplitSeq(strings.TrimPrefix(urlPath, "/"), "/") {
+		switch ext := assetExtension(segment); {
+		case ext != "" && (isID(strings.TrimSuffix(segment, ext)) || HashedAsset(segment)):
+			segment = "*" + ext
+		case isID(strings.TrimSuffix(segment, ext)):
+			segment = "*"
+		default:
+			segment = url.PathEscape(segment)
+		}
+		if len(name)+len("/")+len(segment)+len("/*") > MaxLen {
+			return string(append(name, "/*"...))
+		}
+		name = append(append(name, '/'), segment...)
+	}
+	return string(name)
+}
+
+// isID keeps words with a digit or two, such as v2 and oauth2, and camel case.
+func isID(segment string) bool {
+	var digits, upper int
+	for _, c := range segment {
+		switch {
+		case unicode.IsDigit(c):
+			digits++
+		case unicode.IsUpper(c):
+			upper++
+		case c == '@', c == '=':
+			return true
+		}
+	}
+	n := len(segment)
+	return n > maxSegmentLen || digits > 2 || digits > 0 && (digits == n || n >= minTokenLen) || n >= minHashLen && 3*(upper+digits) > n
+}
+
+var assetExtensions = []string{
+	".js", ".mjs", ".css", ".map", ".json", ".wasm", ".woff", ".woff2", ".ttf", ".otf",
+	".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".avif", ".ico",
+}
+
+func assetExtension(name string) string {
+	if ext := path.Ext(name); slices.Contains(assetExtensions, ext) {
+		return ext
+	}
+	return ""
+}
+
+// HashedAsset reports whether a path names a static file whose name or directory seems to
+// contain a content hash or a build ID. Such a file usually exists in only one build.
+func HashedAsset(urlPath string) bool {
+	if assetExtension(urlPath) == "" {
+		return false
+	}
+	for word := range strings.FieldsFuncSeq(urlPath, func(c rune) bool { return c == '/' || c == '.' }) {
+		if len(word) >= minHashLen && strings.ContainsFunc(word[1:], func(c rune) bool { return unicode.IsDigit(c) || unicode.IsUpper(c) }) {
+			return true
+		}
+	}
+	return false
+}

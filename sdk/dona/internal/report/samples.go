@@ -1,0 +1,60 @@
+package report
+
+import (
+	"time"
+
+	"github.com/dodona-project/dodona/internal/routename"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+)
+
+// maxSamples is how many of a batch's calls can have a sample.
+const maxSamples = 512
+
+// Sample has the fields of donav1.CallSample. A zero Share means that the call has none.
+type Sample struct {
+	Route  string
+	Client uint32
+	Share  uint16
+
+	Pinned, Empty, RedirectLoop, ForeignAsset bool
+}
+
+// sampledCall is a call that is reported individually.
+type sampledCall struct {
+	callKey
+	Sample
+}
+
+// Sampled is Outcome for a call with a sample. If the batch is full or in use, the call is
+// reported without the sample.
+func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sample) {
+	if !r.addSample(sampledCall{Sample: s, callKey: callKey{
+		program: p, endpoint: endpoint, success: o.Success, latency: round(uint64(microseconds(o.Latency))),
+		second: time.Now().Unix(), code: clean(o.Code, maxCode), route: o.Route,
+	}}) {
+		r.Outcome(p, endpoint, o)
+	}
+}
+
+func (r *Reporter) addSample(call sampledCall) bool {
+	if !r.mu.TryLock() {
+		return false
+	}
+	defer r.mu.Unlock()
+	g := r.next
+	if len(g.samples) == maxSamples || g.callItems() > maxCalls/2 {
+		return false
+	}
+	if g.samples = append(g.samples, call); len(g.samples) == 1 {
+		signal(r.due)
+	}
+	return true
+}
+
+func (s Sample) proto() *donav1.CallSample {
+	return &donav1.CallSample{
+		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, routename.MaxLen),
+		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset,
+	}
+}
