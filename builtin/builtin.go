@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/strategy/priority"
 	"github.com/dodona-project/dodona/builtin/strategy/random"
 	"github.com/dodona-project/dodona/builtin/strategy/roundrobin"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/plugins"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -66,6 +67,8 @@ func All() []*plugin.Plugin {
 			plugin.Summary("one instant query against a Prometheus-compatible API")),
 		plugin.AnalysisOf(sequential.Name, version, sequential.Analysis{}, plugin.OwnVerdict(),
 			plugin.Summary("sequential error-rate test that stays valid under continuous monitoring")),
+		plugin.Analysis(comparison.Provider, version, comparison.Evaluate, plugin.OwnVerdict(),
+			plugin.Summary("compares the canary's statuses, response lengths and latency with stable's")),
 		plugin.AnalysisOf(webhook.Name, version, webhook.Analysis{}, plugin.OwnVerdict(),
 			plugin.Summary("measurement or verdict from your own HTTP endpoint")),
 		plugin.AnalysisOf(httpjson.Name, version, httpjson.Analysis{}, plugin.OwnVerdict(), plugin.Preflight(),

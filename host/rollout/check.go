@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -127,6 +128,8 @@ func (q Query) bound() string {
 		return "at least " + number(q.Min)
 	case q.HasMax:
 		return "at most " + number(q.Max)
+	case q.Name == comparison.CheckName:
+		return "no worse than stable"
 	default:
 		return "set by the provider"
 	}
@@ -185,6 +188,7 @@ type Check struct {
 	delayed       bool // within its initial delay
 	pending       bool // no result in this step yet
 	needsBaseline bool // undecidable until stable receives traffic
+	waiting       bool // still gathering evidence, which does not hold the rollout
 	advisory      bool // recorded, but without effect
 
 	runningSince time.Time // wall clock; zero unless a check that runs once is in flight

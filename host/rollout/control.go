@@ -35,6 +35,8 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		}
 		if op, ok := opOf(req.GetAction()); ok {
 			after, event, err = c.operate(tx, actor, service, op, req.GetReason())
+		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE {
+			err = c.accept(tx, actor, req)
 		} else if err = c.lift(tx, actor, service, req.GetVariant(), liftReason(req.GetReason())); err == nil {
 			err = c.retryAfterLift(tx, service, req.GetVariant())
 		}

@@ -389,7 +389,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 				return nil, err
 			}
 		}
-		if err := tx.Delete(openKey(service)); err != nil {
+		if err := cmp.Or(tx.Delete(openKey(service)), c.finishComparison(tx, service, next)); err != nil {
 			return nil, err
 		}
 	} else if !s.state.Phase.Live() { // a deferred rollback after promotion

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
@@ -151,7 +152,13 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	if !running(r) { // before the first step
 		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(fromMS(r.GetCreatedMs()).Sub(tx.Now())))
 	}
-	if q.GetProvider() != sequentialProvider {
+	if req.Comparison, err = c.loadComparison(tx, key.service, r); err != nil {
+		return nil, err
+	}
+	if comparison.IsGate(q) && r.GetControlSplit() {
+		req.StepPercent = controlShare / perPercent
+	}
+	if q.GetProvider() != sequentialProvider && !comparison.IsGate(q) {
 		if req.CanaryAddresses, err = c.addresses(tx, key.service, plan.Canary); err != nil {
 			return nil, err
 		}

@@ -78,7 +78,9 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 	if err != nil {
 		return f, err
 	}
-	f.countCrashes(log, p, cmp.Or(r.GetCrashesSinceMs(), r.GetCreatedMs()), tx.Now(), goneBeats*c.o.Heartbeat)
+	// A canary that crashes before its first step gets no excuse unless compare_stable is set.
+	excuse := p.compares() || p.excusesSharedFaults() && len(r.GetStepsStartedMs()) > 0
+	f.countCrashes(log, p, excuse, cmp.Or(r.GetCrashesSinceMs(), r.GetCreatedMs()), tx.Now(), goneBeats*c.o.Heartbeat)
 	for _, e := range log.GetStarting() {
 		if e.GetVariant() == p.Canary {
 			f.starting, f.startupCause = f.starting+1, line(e.GetDetail())
@@ -110,7 +112,7 @@ func (c *Controller) addresses(tx store.ReadTx, service, variant string) (addres
 
 // countCrashes counts the canary's crashes since a time. A lost connection counts
 // once the same process has failed to return within grace.
-func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, sinceMS int64, now time.Time, grace time.Duration) {
+func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, excuseShared bool, sinceMS int64, now time.Time, grace time.Duration) {
 	f.drained = fromMS(log.GetCanaryDrainedMs())
 	var incident time.Time
 	for _, crash := range log.GetCrashes() {
@@ -121,7 +123,7 @@ func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, sinceMS int64, now ti
 		if !at.Before(f.drained) {
 			f.drained = time.Time{}
 		}
-		shared := p.compares() && slices.ContainsFunc(log.GetCrashes(), func(other *statev1.Crash) bool {
+		shared := excuseShared && slices.ContainsFunc(log.GetCrashes(), func(other *statev1.Crash) bool {
 			return other.GetVariant() == p.Stable && fromMS(other.GetAtMs()).Sub(at).Abs() <= grace
 		})
 		if !shared {
@@ -129,7 +131,7 @@ func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, sinceMS int64, now ti
 		}
 		switch {
 		case shared:
-		case now.Sub(at) < grace && (crash.GetInstanceId() != 0 || p.compares()):
+		case now.Sub(at) < grace && (crash.GetInstanceId() != 0 || excuseShared):
 			f.disconnected++ // with comparison, stable may yet fail too
 		case at.Sub(incident) >= sameIncident:
 			f.crashes++

@@ -55,6 +55,9 @@ func (s State) builtinChecks(e Evidence, now time.Time) []Check {
 // errorCheck applies the error limit to the step, to late calls and to the recent
 // windows.
 func (s State) errorCheck(e Evidence, now time.Time) Check {
+	if s.Plan.compareGate() >= 0 {
+		return s.explicitLimitsCheck(e)
+	}
 	g, t, limit := s.Plan.Gate, e.Traffic, s.Plan.errorLimit()
 	c := g.Judge(e.Counts)
 	if withLate := g.Judge(e.counts()); c.Verdict != Breach && withLate.Verdict == Breach {
@@ -247,7 +250,7 @@ func (s State) unansweredCheck(e Evidence, now time.Time) Check {
 		abandoned(t.Last10.Canary).plus(rate{n, n}).value() > limit {
 		c = c.with(Breach, "%d requests have had no response for %s", n, hung)
 		// A shared outage shows only once stable has had traffic for a while.
-		if s.Plan.compares() && !e.fleet.stableDown && (s.starvesStable() || s.controlSplit && now.Sub(s.StepStarted) < hung) {
+		if s.Plan.excusesSharedFaults() && !e.fleet.stableDown && (s.starvesStable() || s.controlSplit && now.Sub(s.StepStarted) < hung) {
 			c.Verdict, c.needsBaseline = Missing, s.starvesStable()
 		}
 		return c

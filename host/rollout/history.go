@@ -71,7 +71,7 @@ func trimHistory(tx store.Tx, service string, keep int) error {
 		return err
 	}
 	for _, e := range entries[:max(0, len(entries)-keep)] {
-		if err := tx.Delete(seriesKey(service, e.Member)); err != nil {
+		if err := cmp.Or(tx.Delete(seriesKey(service, e.Member)), tx.Delete(comparisonKey(service, e.Member))); err != nil {
 			return err
 		}
 		if err := purge.Member(tx, historyIndex(service), historyKey(service, ""), e.Member); err != nil {
@@ -159,6 +159,9 @@ func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.Rollou
 	series, seriesErr := c.loadSeries(tx, service, &r, displayDelay)
 	d, err := c.detail(tx, service, &r, current)
 	if err := cmp.Or(seriesErr, err); err != nil {
+		return nil, err
+	}
+	if d.Comparison, err = c.loadComparison(tx, service, &r); err != nil {
 		return nil, err
 	}
 	d.IntervalSeconds = series.IntervalSeconds

@@ -47,10 +47,10 @@ func (s State) settled(q Query, r Result) bool {
 	return q.once() && !r.Began.IsZero() && (q.when == beforeTraffic || r.Step == s.Step) && q.conclusive(r.Took)
 }
 
-// withoutRunning omits the checks whose first attempt is still running. Waiting for
-// those is progress.
+// withoutRunning omits the checks whose first attempt is still running, and those that are
+// gathering evidence. Waiting for those is progress.
 func withoutRunning(checks []Check) []Check {
-	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.pending && !c.runningSince.IsZero() })
+	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.waiting || c.pending && !c.runningSince.IsZero() })
 }
 
 // reserveTest takes one of the host's maxTests slots until the evaluation ends. Advisory

@@ -53,6 +53,9 @@ func (p Plan) duration(step int) time.Duration {
 
 func (p Plan) compares() bool { return p.spec.GetCompareStable() }
 
+// excusesSharedFaults reports whether crashes and hangs count only if stable does not have them too.
+func (p Plan) excusesSharedFaults() bool { return p.compares() || p.compareGate() >= 0 }
+
 func (p Plan) percentile() float64 {
 	return cmp.Or(p.spec.GetLatencyPercentile(), defaults.LatencyPercentile)
 }
@@ -94,6 +97,13 @@ func planOf(spec *donav1.StartRolloutRequest) Plan {
 	p := Plan{
 		Canary: spec.GetCanaryVariant(), Stable: spec.GetStableVariant(),
 		Dwell: seconds(spec.GetStepSeconds()), Gate: gateOf(spec), spec: spec,
+	}
+	// The checks of hangs, latency and declared routes use the defaults with every gate.
+	if !p.limitsErrors() {
+		p.Gate.MaxErrorPercent = defaults.MaxErrorPercent
+	}
+	if !p.minimumPerStep() {
+		p.Gate.MinRequests = defaults.MinRequests
 	}
 	for _, step := range spec.GetSchedule() {
 		p.Steps = append(p.Steps, step.GetBasisPoints()/perPercent)

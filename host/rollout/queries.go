@@ -103,6 +103,8 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		case left > 0:
 			c = c.with(Missing, "initial delay: %s left", left.Round(time.Second))
 			c.delayed = true
+		case i == s.Plan.compareGate():
+			c = s.adjustComparison(c, e)
 		case q.Provider == sequentialProvider:
 			c = s.waiveWithoutTraffic(s.adjustSequential(c, e), e)
 		case q.advisory:

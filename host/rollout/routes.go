@@ -109,8 +109,10 @@ func (s State) routesCheck(e Evidence) (c Check, applies bool) {
 	for _, r := range declared {
 		routes = append(routes, cmp.Or(findRoute(e.Traffic.routes, r.GetName()), &statev1.RouteCounts{Name: r.GetName()}))
 	}
+	// The compare gate checks gRPC methods itself, by client, if their callers report samples.
+	compared := !s.Plan.limitsErrors() && s.assessment(e).Sticky
 	for _, r := range e.Traffic.routes {
-		if isMethod(r.GetName()) {
+		if isMethod(r.GetName()) && !compared {
 			routes = append(routes, r)
 		}
 	}

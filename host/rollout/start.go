@@ -391,7 +391,7 @@ func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.
 	detail := map[string]string{
 		"id": id, "canary": req.GetCanaryVariant(), "stable": req.GetStableVariant(),
 		"steps": audit.Value(steps), "step_seconds": fmt.Sprint(req.GetStepSeconds()),
-		"max_error_percent": percent(plan.Gate.limit()), "min_requests": fmt.Sprint(req.GetMinRequests()),
+		"max_error_percent": percent(gateOf(req).limit()), "min_requests": fmt.Sprint(req.GetMinRequests()),
 		"queries": audit.Value(queries),
 	}
 	maps.Copy(detail, limits.RolloutDetail(req))

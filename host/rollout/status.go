@@ -63,7 +63,11 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase.Live() && !r.GetSpec().GetNoTraffic() && (!s.inStep() || s.share() > 0) {
 		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
 	}
-	if st.Alarm != "" && s.inStep() && s.deferred == 0 && st.RequestsNeeded > 0 && counts.Requests == 0 {
+	if s.Phase.Live() && !s.Plan.minimumPerStep() {
+		st.RequestsNeeded = s.requestsLacking(s.assessment(e), e)
+	}
+	st.SecondsLeft, st.Difference = uint32(s.timeToPromotion(e).Seconds()), differenceOf(r)
+	if st.Alarm != "" && s.inStep() && s.deferred == 0 && st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0 {
 		st.Alarm += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
 	}
 	for i, q := range s.Plan.Queries {
@@ -80,6 +84,8 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	case len(r.GetBuiltinChecks()) > 0:
 		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
 	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
+	case s.Plan.compareGate() >= 0:
+		st.Analysis = append(st.Analysis, s.explicitLimitsCheck(e).proto())
 	default:
 		st.Analysis = append(st.Analysis, s.waiveWithoutTraffic(s.Plan.Gate.Judge(counts), e).proto())
 	}

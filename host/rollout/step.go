@@ -52,6 +52,8 @@ type State struct {
 	queryFailures              []*statev1.QueryFailures
 	capacity                   capacityWait
 	readyForTests              bool
+	draw                       *statev1.CohortDraw
+	fullShareFailures          uint32
 }
 
 // inStep reports whether a step has begun and is being judged.
@@ -149,7 +151,7 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		d.prepare(e, served, now)
 	default:
 		n.countGone(e.Endpoints > 0, served, now)
-		if e.fleet.stableDown && s.Plan.compares() {
+		if e.fleet.stableDown && s.Plan.excusesSharedFaults() {
 			n.Gone = 0 // a shared outage
 		}
 		if e.fleet.crashes > s.crashes {
@@ -158,7 +160,9 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		}
 		n.crashes = e.fleet.crashes
 		if !d.breached(e) && !d.obtainBaseline(now) && s.Phase != Paused {
-			d.progress(s, e, served, now)
+			if d.progress(s, e, served, now); d.Event == None {
+				d.redraw(e, now)
+			}
 		}
 	}
 	return d
@@ -193,12 +197,15 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	case len(lacking) > 0 && n.Dwell >= s.Plan.duration(s.Step):
 		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
 	case n.timeLeft() > 0, len(d.Missing) > 0, !n.measuredToEnd(e.Results):
+	case s.retriesFullShare(e.Traffic):
+		d.begin(s.Step, now, "baseline", "no difference at 50%; repeating the step with its full share")
 	case s.Plan.step(s.Step).GetApproval() && !s.approved:
 		d.move(WasPaused, Paused, "approval", "awaiting approval")
 		n.PausedFrom, n.awaitingApproval = Progressing, true
 	case s.last():
-		d.Verified = true
-		d.move(Promote, Promoted, "dwell", "all steps completed and passed their checks")
+		reason, unverified := s.promotionReason(e)
+		d.Verified, n.Unverified = !unverified, unverified
+		d.move(Promote, Promoted, "dwell", reason)
 	case d.awaitCapacity(e, served):
 		d.Verified = true
 		d.begin(s.Step+1, now, "dwell", "the previous step completed and passed its checks")
@@ -239,6 +246,9 @@ func (d *Decision) obtainBaseline(now time.Time) bool {
 	d.move(Stepped, to, "baseline", "repeating the step at 50% to compare with stable: "+d.Checks[i].Detail)
 	d.newStep(n.Step, now)
 	n.controlSplit = true
+	if n.fullShareFailures++; i != n.Plan.compareGate() {
+		n.fullShareFailures = 0 // other checks are decided at 50%
+	}
 	return true
 }
 
@@ -264,7 +274,11 @@ func (d *Decision) breached(e Evidence) bool {
 	case i >= 0:
 		c := d.Checks[i]
 		d.Decisive = &c
-		d.withdraw(RolledBack, e, "breach", c.Name+": "+c.Detail+reportedBy(c, e.Traffic))
+		reason := c.Detail + reportedBy(c, e.Traffic)
+		if i != n.Plan.compareGate() { // whose detail is a complete sentence
+			reason = c.Name + ": " + reason
+		}
+		d.withdraw(RolledBack, e, "breach", reason)
 	case n.crashes > n.Plan.maxCrashes():
 		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes())+e.fleet.crashNote())
 	case !n.GoneSince.IsZero() && n.Gone >= time.Duration(beats)*e.Heartbeat:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/comparison"
 )
 
 // CheckStart refuses a request that no state could make right. It looks at
@@ -121,6 +122,9 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if err := refusal.Check(at+".name", limits.Text(q.GetName(), limits.NameLen)); err != nil {
 		return err
 	}
+	if comparison.IsGate(q) && !proto.Equal(q, comparison.Query()) {
+		return refusal.Field(at, "is the compare gate, which accepts only no_max_value and requires it")
+	}
 	provider := providerOf(q)
 	if err := refusal.Check(at+".provider", limits.Name(provider)); err != nil {
 		return err
@@ -189,11 +193,15 @@ func CheckControl(req *donav1.ControlRolloutRequest) error {
 	}
 	_, known := opOf(req.GetAction())
 	lift := req.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE
-	if !known && !lift {
-		return refusal.Field("action", "must be PAUSE, RESUME, APPROVE, PROMOTE_STEP, PROMOTE_ALL, ABORT, ROLLBACK or LIFT_QUARANTINE, got %d", req.GetAction())
+	accept := req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE
+	if !known && !lift && !accept {
+		return refusal.Field("action", "must be PAUSE, RESUME, APPROVE, PROMOTE_STEP, PROMOTE_ALL, ABORT, ROLLBACK, ACCEPT_DIFFERENCE or LIFT_QUARANTINE, got %d", req.GetAction())
 	}
 	if err := refusal.Check("reason", limits.Text(req.GetReason(), limits.ReasonLen)); err != nil {
 		return err
+	}
+	if accept {
+		return checkAccept(req)
 	}
 	if lift {
 		return refusal.Check("variant", limits.Name(req.GetVariant()))

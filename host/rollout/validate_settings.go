@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -197,15 +198,22 @@ func checkRoutes(routes []*donav1.Route) error {
 	return nil
 }
 
-// checkNoTraffic rejects a rollout that would be promoted without any evidence.
+// decidesWithoutTraffic reports whether a rollout has a check or an approval that needs no requests.
+func decidesWithoutTraffic(req *donav1.StartRolloutRequest) bool {
+	decides := func(q *donav1.AnalysisQuery) bool {
+		return !q.GetAdvisory() && providerOf(q) != sequentialProvider && !comparison.IsGate(q)
+	}
+	return slices.ContainsFunc(req.GetAnalysis(), decides) || slices.ContainsFunc(req.GetSchedule(), (*donav1.RolloutStep).GetApproval)
+}
+
+// checkNoTraffic rejects a rollout that would be recorded as verified without any evidence.
 func checkNoTraffic(req *donav1.StartRolloutRequest) error {
-	decides := func(q *donav1.AnalysisQuery) bool { return !q.GetAdvisory() && providerOf(q) != sequentialProvider }
 	switch {
 	case !req.GetNoTraffic():
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
-	case !slices.ContainsFunc(req.GetAnalysis(), decides) && !slices.ContainsFunc(req.GetSchedule(), (*donav1.RolloutStep).GetApproval):
-		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval")
+	case !decidesWithoutTraffic(req) && !hasCompareGate(req):
+		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; the compare gate can promote on health alone")
 	}
 	return nil
 }

@@ -26,9 +26,12 @@ func split(s State) []*donav1.VariantWeight {
 	if weights[0].UnderAnalysis {
 		weights[0].Routes = s.Plan.spec.GetRoutes()
 	}
+	if weights[0].UnderAnalysis && s.Plan.compareGate() >= 0 {
+		weights[0].SampleKey = s.cohortKey()
+	}
 	weights[1].Standby = share == fullShare
-	if s.Plan.spec.GetReshuffle() {
-		weights[0].Salt = s.ID
+	if s.Plan.spec.GetReshuffle() || s.draw.GetNumber() > 0 {
+		weights[0].Salt = s.cohortKey()
 	}
 	if s.fallback != "" && s.Phase.Live() {
 		weights = append(weights, &donav1.VariantWeight{Variant: s.fallback, Standby: true})

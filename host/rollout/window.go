@@ -68,7 +68,14 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 	}
 	if running(&r) {
 		statuses = classifierOf(r.GetSpec())
-		if err := addToStep(tx, service, &r, calls, wall, add); err != nil {
+		counts, err := loadCounts(tx, service, &r)
+		if err == nil {
+			err = addToStep(tx, service, &r, counts, calls, wall, add)
+		}
+		if err == nil && !abandoned {
+			err = addToComparison(tx, service, &r, counts, calls, wall)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -76,11 +83,7 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 }
 
 // addToStep also backdates the warm-up's calls in the list, for the windows.
-func addToStep(tx store.Tx, service string, r *statev1.Rollout, calls []*donav1.CallOutcome, wall time.Time, add recorder) error {
-	counts, err := loadCounts(tx, service, r)
-	if err != nil {
-		return err
-	}
+func addToStep(tx store.Tx, service string, r *statev1.Rollout, counts *statev1.StepCounts, calls []*donav1.CallOutcome, wall time.Time, add recorder) error {
 	changed := false
 	for i, call := range calls {
 		h, late := counts.Canary, counts.LateCanary

@@ -10,6 +10,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/routename"
 )
 
 // serviceItems are the valid items of one report about one service. They are validated
@@ -158,6 +160,7 @@ func validCall(c *donav1.CallOutcome) bool {
 	return c != nil && (c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
 		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
 		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
+		limits.Text(c.Sample.GetRoute(), routename.MaxLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
 		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem
 }
 

@@ -1,6 +1,6 @@
 // Package comparison implements the compare gate, which decides whether a canary is worse
-// than stable. The SDK names routes with [Route], the host accumulates sampled calls in a
-// [Recorder], and the built-in plugin calls [Evaluate] on the result.
+// than stable. The host accumulates the calls that callers sampled in a [Recorder],
+// and the built-in plugin calls [Evaluate] on the result.
 package comparison
 
 import donav1 "github.com/dodona-project/dodona/proto/dona/v1"

@@ -1,0 +1,94 @@
+package comparison
+
+import (
+	"context"
+	"encoding/json"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// Assessment accompanies the plugin's verdict, as its state. The plugin decides whether the
+// canary is worse, and the host uses this to decide how long to wait for more evidence.
+type Assessment struct {
+	Concern    Concern `json:"concern,omitempty"`
+	Difference string  `json:"difference,omitempty"` // behind the concern
+	Recurring  bool    `json:"recurring,omitempty"`  // the same clients keep having it
+	NoControl  bool    `json:"no_control,omitempty"` // the concern arose while stable had no traffic
+	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
+
+	Requests uint64 `json:"requests,omitempty"` // of both variants
+	Clients  uint64 `json:"clients,omitempty"`
+	Sticky   bool   `json:"sticky,omitempty"` // some clients are units
+
+	// The canary's requests that did not fail, and its clients, while stable had traffic too.
+	Compared        uint64 `json:"compared,omitempty"`
+	ComparedClients uint64 `json:"compared_clients,omitempty"`
+}
+
+// maxCoverageLen keeps an Assessment within the 1 KiB of state that hosts share.
+const maxCoverageLen = 400
+
+// ParseAssessment reads the plugin's state. Invalid state means that there is no evidence.
+func ParseAssessment(state []byte) (a Assessment) {
+	if json.Unmarshal(state, &a) != nil {
+		return Assessment{}
+	}
+	return a
+}
+
+// Evaluate is the analysis plugin. It returns BREACH for a proven difference, MISSING for a
+// suspected one or without evidence, and otherwise PASS. It does not read its earlier state.
+func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
+	c := req.GetComparison()
+	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING}
+	if c == nil {
+		reply.Detail = "no comparison: select this plugin with gate: compare or --gate compare"
+		return reply, nil
+	}
+	a, f := measure(c), worstFinding(c)
+	if f.concern != NoConcern {
+		f = f.locate(c)
+	}
+	if f.concern != Proven && req.GetStepPercent() == 100 {
+		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
+			f, a.NoControl = uncontrolled, true
+		}
+	}
+	reply.Detail = describeCoverage(c, a, req.GetStableVariant())
+	a.Coverage, a.Concern = reply.Detail[:min(len(reply.Detail), maxCoverageLen)], f.concern
+	basis := &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
+	if f.concern != NoConcern {
+		reply.Detail = f.describe(req.GetCanaryVariant(), req.GetStableVariant())
+		a.Difference, a.Recurring, basis = difference(f.symptom, f.traffic.GetRoute()), f.recurs(), f.traffic
+	}
+	switch {
+	case f.concern == Proven:
+		reply.Verdict = donav1.Verdict_VERDICT_BREACH
+	case f.concern == NoConcern && a.Compared > 0:
+		reply.Verdict = donav1.Verdict_VERDICT_PASS
+	}
+	var err error
+	if reply.Evidence, err = (protojson.MarshalOptions{UseProtoNames: true}).Marshal(basis); err != nil {
+		return nil, err
+	}
+	reply.State, err = json.Marshal(a)
+	return reply, err
+}
+
+func measure(c *donav1.Comparison) (a Assessment) {
+	for _, t := range []*donav1.ComparedTraffic{c.GetAll(), c.GetUnidentified()} {
+		a.Requests += requestsOf(t)
+		a.Clients += t.GetCanary().GetClients() + t.GetStable().GetClients()
+		a.Sticky = a.Sticky || t.GetCanary().GetStickyClients()+t.GetStable().GetStickyClients() > 0
+		var clients uint64
+		for _, p := range controlled(t) {
+			a.Compared += p.GetCanary().GetRequests() - find(p.GetCanary(), Failure).GetRequests()
+			clients += p.GetCanary().GetClients()
+		}
+		a.ComparedClients += min(clients, t.GetCanary().GetClients())
+	}
+	return a
+}

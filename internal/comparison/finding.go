@@ -1,0 +1,189 @@
+package comparison
+
+import (
+	"math"
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Concern is how strongly the evidence suggests that the canary is worse.
+type Concern int
+
+// The degrees of concern.
+const (
+	NoConcern  Concern = iota
+	Possible           // worth waiting for more evidence
+	Likely             // close to proven, or proven but perhaps only a cold start
+	Widespread         // most canary requests are affected, but too few clients prove it
+	Proven
+)
+
+// The evidence that proves a difference. It grows with the number of tests of each kind: there
+// are many routes, and the recent traffic is tested again every minute.
+const (
+	serviceEvidence = 2_000
+	routeEvidence   = 20_000
+	recentEvidence  = 1_000_000
+
+	// These fractions of that evidence raise a concern.
+	likelyFraction   = 1.0 / 20
+	possibleFraction = 1.0 / 400
+	// So does this fraction from requests, if most of the canary's clients are affected.
+	suspectFraction = 1.0 / 200
+)
+
+const (
+	// A difference matters if it exceeds its margin, and is minRatio times the baseline or
+	// largeExcess above it.
+	minRatio    = 1.5
+	largeExcess = 0.2
+	// A proof requires this many affected clients and requests.
+	minAffected         = 3
+	minAffectedRequests = 5
+
+	// Callers that report no clients may have a few heavy ones, so their calls get wide
+	// margins: this one for failures, and nearly all requests for other symptoms.
+	unidentifiedMargin = 0.05
+	nearlyAll          = 0.9
+	// Below this share, a single client can make nearly all of the canary's requests.
+	minUnidentifiedShare = FullShare / 5
+)
+
+// finding is the result of testing one symptom in one part of the traffic.
+type finding struct {
+	traffic  *donav1.ComparedTraffic
+	symptom  Symptom
+	concern  Concern
+	evidence float64 // log of the fraction of the required evidence
+}
+
+// controlled returns the periods in which both variants had clients.
+func controlled(t *donav1.ComparedTraffic) []*donav1.ComparedPeriod {
+	return slices.DeleteFunc(slices.Clone(t.GetPeriods()), func(p *donav1.ComparedPeriod) bool {
+		return p.GetCanary().GetClients() == 0 || p.GetStable().GetClients() == 0
+	})
+}
+
+// worstFinding tests every symptom in every part of the traffic.
+func worstFinding(c *donav1.Comparison) (worst finding) {
+	for _, t := range append([]*donav1.ComparedTraffic{c.GetAll(), c.GetRecent(), c.GetUnidentified()}, c.GetRoutes()...) {
+		for s := range None {
+			if f := examine(c, t, s); f.concern > worst.concern || f.concern == worst.concern && f.evidence > worst.evidence {
+				worst = f
+			}
+		}
+	}
+	return worst
+}
+
+func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding {
+	if find(t.GetCanary(), s) == nil || s == Slow && !muchSlower(t) || Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
+		return finding{}
+	}
+	periods := controlled(t)
+	if s == Slow && !c.GetCold() {
+		periods = slices.DeleteFunc(periods, (*donav1.ComparedPeriod).GetCold)
+	}
+	margin, required := symptoms[s].partMargin, float64(routeEvidence)
+	switch t {
+	case c.GetAll():
+		margin, required = symptoms[s].margin, serviceEvidence
+	case c.GetRecent():
+		required = recentEvidence
+	case c.GetUnidentified():
+		if margin = unidentifiedMargin; s != Failure {
+			periods = slices.DeleteFunc(periods, func(p *donav1.ComparedPeriod) bool { return p.GetBasisPoints() < minUnidentifiedShare })
+		}
+	}
+	canary, baseline := rates(periods, s)
+	if !matters(canary, baseline, margin) || t == c.GetUnidentified() && s != Failure && canary < nearlyAll {
+		return finding{}
+	}
+	f := finding{traffic: t, symptom: s, evidence: clientEvidence(periods, s) - math.Log(required)}
+	suspect := affectsMostClients(periods, s) && requestEvidence(periods, s) >= math.Log(suspectFraction*required)
+	affected := find(t.GetCanary(), s)
+	// A canary that has just started may be slow and have a few errors.
+	coldStart := c.GetCold() && (s == Slow || s == Failure && canary-baseline < symptoms[s].partMargin)
+	switch {
+	case coldStart && (suspect || f.evidence >= 0):
+		f.concern = Likely
+	case f.evidence >= 0 && atLevel(affected.GetClients(), 0) >= minAffected && affected.GetRequests() >= minAffectedRequests:
+		f.concern = Proven
+	case suspect && t.GetRoute() == "" && canary > 0.5:
+		f.concern = Widespread
+	case f.evidence >= math.Log(likelyFraction):
+		f.concern = Likely
+	case f.evidence >= math.Log(possibleFraction), suspect:
+		f.concern = Possible
+	default:
+		return finding{}
+	}
+	return f
+}
+
+// recurs reports whether the same clients have the symptom again and again.
+func (f finding) recurs() bool {
+	affected := find(f.traffic.GetCanary(), f.symptom)
+	return affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
+}
+
+func matters(canary, baseline, margin float64) bool {
+	return canary-baseline >= margin && (canary >= minRatio*baseline || canary-baseline >= largeExcess)
+}
+
+// muchSlower keeps a small slowdown from counting when it happens to move many responses
+// across the threshold for slow ones.
+func muchSlower(t *donav1.ComparedTraffic) bool {
+	canary, stable := t.GetCanary(), t.GetStable()
+	return stable.GetP50Us() > 0 && (canary.GetP50Us() >= 2*stable.GetP50Us() || canary.GetP90Us() >= 2*stable.GetP90Us())
+}
+
+// affectsMostClients reports whether, at some level, the share of affected clients is more
+// than half higher on the canary.
+func affectsMostClients(periods []*donav1.ComparedPeriod, s Symptom) bool {
+	for level := range levels {
+		canary, stable := average(periods, func(c *donav1.Cohort) float64 {
+			affected, unaffectedBefore := newlyAffected(c, s, level)
+			return 1 - (unaffectedBefore-affected)/float64(c.GetClients())
+		})
+		if canary-stable > 0.5 {
+			return true
+		}
+	}
+	canary, baseline := rates(periods, s)
+	return canary-baseline > 0.5
+}
+
+// withoutControl compares the canary while it has all traffic with stable's earlier calls. A
+// difference may come from the load, an outage or other visitors, so it proves nothing. After
+// a controlled period, only the symptoms that load can cause are considered.
+func withoutControl(c *donav1.Comparison) finding {
+	earlier := c.GetAll()
+	if requestsOf(c.GetUnidentified()) > requestsOf(earlier) {
+		earlier = c.GetUnidentified()
+	}
+	for _, p := range c.GetRecent().GetPeriods() {
+		for s := range None {
+			if p.GetBasisPoints() == FullShare && !Covers(c.GetAccepted(), s.String()) && worseThanEarlier(p, earlier, s) {
+				return finding{traffic: &donav1.ComparedTraffic{Canary: c.GetRecent().GetCanary(), Stable: earlier.GetStable()}, symptom: s, concern: Likely}
+			}
+		}
+	}
+	return finding{}
+}
+
+func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic, s Symptom) bool {
+	margin := 0.5
+	if s == Failure {
+		margin = symptoms[s].partMargin
+	}
+	if find(p.GetCanary(), s).GetRequests() < minAffected || !matters(meanRate(p.GetCanary(), s), meanRate(earlier.GetStable(), s), margin) {
+		return false
+	}
+	if len(controlled(earlier)) == 0 {
+		return true
+	}
+	periods := []*donav1.ComparedPeriod{{Canary: p.GetCanary(), Stable: earlier.GetStable()}}
+	return (s == Failure || s == Slow && !p.GetCold()) && requestEvidence(periods, s) >= math.Log(serviceEvidence)
+}

@@ -1,0 +1,236 @@
+package comparison
+
+import (
+	"cmp"
+	"hash/fnv"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// These limits bound the state, however many clients and paths there are.
+const (
+	serviceRows = 2048
+	recentRows  = 256
+	routeRows   = 96
+	maxPeriods  = 64
+	// The busiest routes keep their place. As many other routes compete for one.
+	busiestRoutes = 32
+)
+
+const (
+	// The canary is cold until it has served for coldTime and has had coldRequests.
+	coldTime     = time.Minute
+	coldRequests = 10
+
+	// The recent traffic starts again when it spans recentTime and has recentRequests.
+	recentTime     = time.Minute
+	recentRequests = 200
+	minRecentTime  = 10 * time.Second
+
+	// A route's popularity grows by clientPopularity for each client, and by 1 for a request
+	// without a unit. Its name is stored only from namedPopularity on, because a path that few
+	// clients use may be private.
+	clientPopularity = 4
+	namedPopularity  = 5 * clientPopularity
+)
+
+// Call is one reported outcome.
+type Call struct {
+	Canary       bool   // the cohort that the call was assigned to
+	Pinned       bool   // the other variant served it
+	Unidentified bool   // its caller does not report samples
+	Share        uint32 // the canary's, in basis points
+	Client       uint32 // 0 = no unit
+	Count        uint64 // identical calls; 1 unless Unidentified
+	Route, Code  string
+	Symptom      Symptom
+	Latency      time.Duration // 0 = not measured
+}
+
+// Recorder accumulates the calls of one rollout in a stored message.
+type Recorder struct{ *statev1.ComparisonState }
+
+// NewRecorder starts a comparison that ignores the accepted differences.
+func NewRecorder(accepted []string) Recorder {
+	return Recorder{&statev1.ComparisonState{All: newTraffic(), Recent: newTraffic(), Unidentified: newTraffic(), Accepted: accepted}}
+}
+
+func newTraffic() *statev1.TrafficState {
+	return &statev1.TrafficState{Counts: &donav1.ComparedTraffic{Canary: &donav1.Cohort{}, Stable: &donav1.Cohort{}}}
+}
+
+// BeginStep discards recent traffic from before the start of the current step.
+func (r Recorder) BeginStep(start time.Time) {
+	if r.RecentSinceUnixMs < start.UnixMilli() {
+		r.Recent, r.RecentSinceUnixMs = newTraffic(), start.UnixMilli()
+	}
+}
+
+// Add records calls that were reported at the given time.
+func (r Recorder) Add(calls []Call, now time.Time) {
+	r.advance(now)
+	for _, call := range calls {
+		if call.Canary && r.FirstCanaryUnixMs == 0 {
+			r.FirstCanaryUnixMs = now.UnixMilli()
+		}
+		if call.Unidentified {
+			call = markSlow(call, nil, r.Unidentified)
+			if r.add(r.Unidentified, 0, call); call.Share == FullShare {
+				r.add(r.Recent, 0, call) // for withoutControl
+			}
+			continue
+		}
+		route := r.route(call)
+		if call = markSlow(call, route, r.All); route != nil {
+			r.notePopularity(route, call)
+			r.add(route, routeRows, call)
+		}
+		// A difference that was accepted for a route must not reappear in the service's totals.
+		if call.Symptom != None && call.Route != "" && slices.Contains(r.Accepted, difference(call.Symptom, call.Route)) {
+			call.Symptom, call.Latency = None, 0
+		}
+		r.add(r.All, serviceRows, call)
+		r.add(r.Recent, recentRows, call)
+	}
+	slices.SortStableFunc(r.Routes, func(a, b *statev1.TrafficState) int { return cmp.Compare(b.Popularity, a.Popularity) })
+}
+
+// advance ends the cold start and restarts the recent traffic when they are due.
+func (r Recorder) advance(now time.Time) {
+	served := r.All.Counts.Canary.Requests + r.Unidentified.Counts.Canary.Requests
+	warmed := !r.Warm && served >= coldRequests && now.Sub(time.UnixMilli(r.FirstCanaryUnixMs)).Abs() >= coldTime
+	if warmed {
+		r.Warm, r.All.CanaryLatency, r.Unidentified.CanaryLatency = true, nil, nil
+		for _, route := range r.Routes {
+			route.CanaryLatency = nil
+		}
+	}
+	if warmed || r.recentAge(now) >= recentTime && requestsOf(r.Recent.Counts) >= recentRequests {
+		r.Recent, r.RecentSinceUnixMs = newTraffic(), now.UnixMilli()
+	}
+}
+
+func (r Recorder) recentAge(now time.Time) time.Duration {
+	return now.Sub(time.UnixMilli(r.RecentSinceUnixMs)).Abs()
+}
+
+// markSlow compares a normal response with stable's latency for its route, or else for the service.
+func markSlow(call Call, route, service *statev1.TrafficState) Call {
+	if call.Symptom != None {
+		call.Latency = 0 // an error page says nothing about the speed of the real one
+	}
+	if call.Latency > slowFloor && isSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
+		call.Symptom = Slow
+	}
+	return call
+}
+
+// route returns the state of a call's route, or nil if it is not tracked. A 4xx response
+// never adds a route, so most scanners do not even compete for a place.
+func (r Recorder) route(call Call) *statev1.TrafficState {
+	if call.Route == "" {
+		return nil
+	}
+	h := fnv.New64a()
+	h.Write([]byte(call.Route))
+	hash := h.Sum64()
+	if i := slices.IndexFunc(r.Routes, func(t *statev1.TrafficState) bool { return t.RouteHash == hash }); i >= 0 {
+		return r.Routes[i]
+	}
+	if call.Symptom == NotFound || call.Symptom == ClientError || call.Symptom == Denied {
+		return nil
+	}
+	route := newTraffic()
+	if route.RouteHash = hash; len(r.Routes) < 2*busiestRoutes {
+		r.Routes = append(r.Routes, route)
+		return route
+	}
+	oldest := slices.MinFunc(r.Routes[busiestRoutes:], func(a, b *statev1.TrafficState) int { return cmp.Compare(a.LastUsed, b.LastUsed) })
+	r.Routes[slices.Index(r.Routes, oldest)] = route
+	return route
+}
+
+func (r Recorder) notePopularity(route *statev1.TrafficState, call Call) {
+	route.LastUsed = requestsOf(r.All.Counts)
+	if call.Client == 0 {
+		route.Popularity++
+	} else if !tracksClient(route, call.Client) {
+		route.Popularity += clientPopularity
+	}
+	if route.Popularity >= namedPopularity {
+		route.Counts.Route = call.Route
+	}
+}
+
+func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
+	counts := t.Counts
+	period := slices.IndexFunc(counts.Periods, func(p *donav1.ComparedPeriod) bool { return p.BasisPoints == call.Share && p.Cold != r.Warm })
+	if period < 0 {
+		if period = len(counts.Periods); period == maxPeriods {
+			return
+		}
+		counts.Periods = append(counts.Periods, &donav1.ComparedPeriod{BasisPoints: call.Share, Cold: !r.Warm, Canary: &donav1.Cohort{}, Stable: &donav1.Cohort{}})
+	}
+	if call.Client != 0 {
+		trackClient(t, maxRows, period, call)
+	}
+	if call.Pinned {
+		return // it is part of its client's history, but no evidence that the variant serves
+	}
+	total := side(counts, call.Canary)
+	for _, cohort := range []*donav1.Cohort{total, side(counts.Periods[period], call.Canary)} {
+		h := history{requests: 1}
+		if cohort.Requests += call.Count; call.Symptom != None {
+			findOrAdd(cohort, call.Symptom).Requests += call.Count
+			h.symptoms[call.Symptom] = 1
+		}
+		if call.Client == 0 {
+			addClients(cohort, call.Count, h, &reached{})
+		}
+	}
+	if call.Symptom != None {
+		find(total, call.Symptom).Code = call.Code
+	}
+	if call.Latency > 0 && call.Canary {
+		t.CanaryLatency = histogram(t.CanaryLatency).with(call.Latency, call.Count)
+	} else if call.Latency > 0 {
+		t.StableLatency = histogram(t.StableLatency).with(call.Latency, call.Count)
+	}
+}
+
+// Summary returns the evidence for plugins and reports. It contains no client hashes.
+func (r Recorder) Summary(now time.Time) *donav1.Comparison {
+	if r.Final != nil {
+		return r.Final
+	}
+	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted}
+	if requestsOf(r.Unidentified.Counts) > 0 {
+		c.Unidentified = summarize(r.Unidentified)
+	}
+	if c.Recent = summarize(r.Recent); r.recentAge(now) < minRecentTime { // or a brief stall would dominate it
+		c.Recent.Periods = slices.DeleteFunc(c.Recent.Periods, func(p *donav1.ComparedPeriod) bool { return p.BasisPoints != FullShare })
+	}
+	for _, route := range r.Routes[:min(len(r.Routes), busiestRoutes)] {
+		if route.Counts.Route != "" {
+			c.Routes = append(c.Routes, summarize(route))
+		}
+	}
+	return c
+}
+
+func summarize(t *statev1.TrafficState) *donav1.ComparedTraffic {
+	counts := proto.CloneOf(t.Counts)
+	countClients(counts, t.Clients)
+	setLatency(counts.Canary, t.CanaryLatency)
+	setLatency(counts.Stable, t.StableLatency)
+	return counts
+}
+
+func setLatency(c *donav1.Cohort, h histogram) {
+	c.P50Us, c.P90Us = uint64(h.quantile(0.5).Microseconds()), uint64(h.quantile(0.9).Microseconds())
+}
