@@ -1,0 +1,129 @@
+package verdictsim
+
+import (
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+var (
+	tableFile  = flag.String("table", "", "run the benchmark and write its Markdown table to this file")
+	traceFiles = flag.String("traces", "", "comma-separated CSV files to replay in addition to the generated traffic")
+	firstSeed  = flag.Uint64("seed", 1, "the benchmark's first seed")
+	runs       = flag.Int("runs", 20, "rollouts per release at 10 requests/s with sticky clients; other rows get fewer")
+)
+
+const (
+	promoted   = donav1.RolloutStatus_STATE_PROMOTED
+	rolledBack = donav1.RolloutStatus_STATE_ROLLED_BACK
+	holding    = donav1.RolloutStatus_STATE_HOLDING
+)
+
+// rows are the conditions of the benchmark. divisor reduces the number of runs.
+var rows = []struct {
+	name string
+	scenario
+	divisor int
+}{
+	{"10 rps", scenario{rate: 10}, 1},
+	{"10 rps", scenario{rate: 10, gate: "sequential"}, 10},
+	{"10 rps", scenario{rate: 10, gate: "threshold"}, 10},
+	{"10 rps", scenario{rate: 10, gate: fixedGate}, 10},
+	{"10 rps, not sticky", scenario{rate: 10, notSticky: true}, 5},
+	{"1000 rps", scenario{rate: 1000}, 20},
+	{"1 rps", scenario{rate: 1}, 10},
+	{"0.1 rps", scenario{rate: 0.1}, 4},
+	{"1 rps, 8 clients", scenario{rate: 1, clients: 8}, 4},
+	{"0.1 rps, 8 clients", scenario{rate: 0.1, clients: 8}, 4},
+}
+
+// tally summarizes the rollouts of one row.
+type tally struct {
+	runs, rolledBack map[string]int // by kind of release
+	undecided        int            // good releases
+	grossRequests    []int
+	promotionSeconds []int
+}
+
+const total = "total"
+
+func (y *tally) add(t *testing.T, s *simulation) {
+	limit := 15 * time.Minute
+	if s.rate < 10 {
+		limit = time.Hour
+	}
+	status, kind := s.replay(limit), s.release.kind
+	kinds := []string{kind}
+	if s.release.total {
+		kinds = append(kinds, total)
+	}
+	for _, kind := range kinds {
+		if y.runs[kind]++; status.State == rolledBack {
+			y.rolledBack[kind]++
+		}
+	}
+	right := kind == good && status.State == promoted || kind != good && status.State == rolledBack
+	switch record := s.latest().Record; {
+	case right && kind == good:
+		y.promotionSeconds = append(y.promotionSeconds, int(record.EndedMs-record.CreatedMs)/1000)
+	case right && kind == gross:
+		y.grossRequests = append(y.grossRequests, s.canaryRequests)
+	case kind == good && status.State != rolledBack:
+		y.undecided++
+	}
+	t.Logf("right=%t %s: %s after %.0f s, %d requests and %d draws: %s", right, t.Name(), status.State, time.Since(s.started).Seconds(), s.canaryRequests, s.count("redraw"), status.Reason)
+}
+
+func (y *tally) String() string {
+	share := func(kind string) string { return fmt.Sprintf("%d of %d", y.rolledBack[kind], y.runs[kind]) }
+	median := func(values []int) string {
+		if slices.Sort(values); len(values) == 0 {
+			return ""
+		}
+		return fmt.Sprint(values[len(values)/2])
+	}
+	return strings.Join([]string{share(good), fmt.Sprint(y.undecided), share(gross), share(total), share(subtle), median(y.grossRequests), median(y.promotionSeconds)}, " | ")
+}
+
+// TestBenchmark is make bench JOB=verdict. It is a test because virtual time requires one. Use
+// -run to select a trace, row, gate or release, and -v to see every verdict.
+func TestBenchmark(t *testing.T) {
+	if *tableFile == "" {
+		t.Skip("run make bench JOB=verdict")
+	}
+	var traces []*trace
+	for file := range strings.FieldsFuncSeq(*traceFiles, func(c rune) bool { return c == ',' }) {
+		trace, err := readTrace(file)
+		must(t, err)
+		traces = append(traces, trace)
+	}
+	table := "| Trace | Traffic | Gate | Good rolled back | Good undecided | Gross rolled back | Of those, total faults | Subtle rolled back " +
+		"| Canary requests until a gross fault is rolled back | Seconds to promote |\n" + strings.Repeat("|---", 10) + "|\n"
+	for _, trace := range append(traces, generate(*firstSeed)) {
+		for _, row := range rows {
+			c, y := row.scenario, &tally{runs: map[string]int{}, rolledBack: map[string]int{}}
+			if c.trace = trace; c.gate == "" {
+				c.gate = comparison.Provider
+			}
+			for _, c.release = range releases {
+				for run := range uint64(max(1, *runs/row.divisor)) {
+					c.seed = (*firstSeed+run)<<32 | uint64(crc32.ChecksumIEEE([]byte(trace.name+row.name+c.release.name)))
+					name := fmt.Sprintf("%s/%s/%s/%s/%s/%d", trace.name, row.name, c.gate, c.release.kind, c.release.name, *firstSeed+run)
+					t.Run(name, func(t *testing.T) { c.simulate(t, y.add) })
+				}
+			}
+			if len(y.runs) > 0 {
+				table += fmt.Sprintf("| %s | %s | %s | %s |\n", trace.name, row.name, c.gate, y)
+			}
+		}
+	}
+	must(t, os.WriteFile(*tableFile, []byte(table), 0o644))
+}

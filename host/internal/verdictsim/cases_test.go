@@ -1,0 +1,103 @@
+package verdictsim
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// The kinds of release.
+const (
+	good   = "good"
+	gross  = "gross"
+	subtle = "subtle"
+)
+
+// exchange is a request that a variant is about to respond to. A release edits it.
+type exchange struct {
+	request
+	location string
+
+	canary    bool
+	minor     bool          // it is for the trace's minor path
+	dice      float64       // uniform in [0, 1)
+	elapsed   time.Duration // since the rollout started
+	canaryAge time.Duration // since the canary's first request
+	incident  time.Duration // a random time in the first 200 s
+}
+
+func (x *exchange) failIf(condition bool) {
+	if condition {
+		x.status = 500
+	}
+}
+
+// release describes how a new version and its environment behave.
+type release struct {
+	name, kind string
+	total      bool                                             // it breaks every request
+	respond    func(*exchange)                                  // for both variants; may be nil
+	rewrite    func(r *request, page string, random *rand.Rand) // page is the variant of the client's last page
+}
+
+func onCanary(edit func(*exchange)) func(*exchange) {
+	return func(x *exchange) {
+		if x.canary {
+			edit(x)
+		}
+	}
+}
+
+const brokenClient = -1
+
+var bundles = map[string]string{stable: "/assets/app.3f9a1c7e.js", canary: "/assets/app.b81d04e2.js"}
+
+var releases = []release{
+	{name: "identical", kind: good},
+	{name: "smaller pages", kind: good, respond: onCanary(func(x *exchange) { x.bytes -= x.bytes * 2 / 5 })},
+	{name: "serves what was 404", kind: good, respond: onCanary(func(x *exchange) {
+		if x.status == 404 {
+			x.status, x.bytes = 200, 2000
+		}
+	})},
+	{name: "both fail 8%", kind: good, respond: func(x *exchange) { x.failIf(x.dice < 0.08) }},
+	{name: "both fail for 30 s", kind: good, respond: func(x *exchange) {
+		x.failIf(x.elapsed >= x.incident && x.elapsed < x.incident+30*time.Second)
+	}},
+	{name: "one broken client", kind: good, respond: func(x *exchange) { x.failIf(x.client == brokenClient) },
+		rewrite: func(r *request, _ string, random *rand.Rand) {
+			if random.Float64() < 0.08 {
+				r.client = brokenClient
+			}
+		}},
+	{name: "cold start", kind: good, respond: onCanary(func(x *exchange) {
+		x.latency = time.Duration(float64(x.latency) * max(1, 10-x.canaryAge.Seconds()/5)) // recovers in 45 s
+	})},
+	{name: "renamed assets", kind: good,
+		respond: func(x *exchange) {
+			if x.path == bundles[stable] && x.canary || x.path == bundles[canary] && !x.canary {
+				x.status = 404
+			}
+		},
+		rewrite: func(r *request, page string, random *rand.Rand) {
+			if page != "" && random.Float64() < 0.25 {
+				r.method, r.path, r.status, r.bytes = "GET", bundles[page], 200, 2000
+			}
+		}},
+	{name: "partial hotfix", kind: good, respond: func(x *exchange) { x.failIf(x.dice < 0.2 || !x.canary && x.dice < 0.6) }},
+	{name: "20% slower", kind: good, respond: onCanary(func(x *exchange) { x.latency += x.latency / 5 })},
+
+	{name: "fails 20%", kind: gross, respond: onCanary(func(x *exchange) { x.failIf(x.dice < 0.2) })},
+	{name: "always 404", kind: gross, total: true, respond: onCanary(func(x *exchange) { x.status = 404 })},
+	{name: "always 401", kind: gross, total: true, respond: onCanary(func(x *exchange) { x.status = 401 })},
+	{name: "redirects to itself", kind: gross, total: true, respond: onCanary(func(x *exchange) { x.status, x.location = 302, x.path })},
+	{name: "empty bodies", kind: gross, total: true, respond: onCanary(func(x *exchange) { x.bytes = 0 })},
+	{name: "10 times slower", kind: gross, total: true, respond: onCanary(func(x *exchange) { x.latency *= 10 })},
+
+	{name: "fails 3%", kind: subtle, respond: onCanary(func(x *exchange) { x.failIf(x.dice < 0.03) })},
+	{name: "one path fails", kind: subtle, respond: onCanary(func(x *exchange) { x.failIf(x.minor) })},
+	{name: "one path is 404", kind: subtle, respond: onCanary(func(x *exchange) {
+		if x.minor {
+			x.status = 404
+		}
+	})},
+}

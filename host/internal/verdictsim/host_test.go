@@ -1,0 +1,194 @@
+package verdictsim
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/builtin/analysis/sequential"
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	web, stable, canary = "web", "v1", "v2"
+	fixedGate           = "fixed"
+)
+
+// defaultRollout has a gate's default settings.
+func defaultRollout(gate string) *donav1.StartRolloutRequest {
+	r := limits.DefaultTemplate()
+	r.Service, r.StableVariant, r.CanaryVariant = web, stable, canary
+	switch gate {
+	case comparison.Provider:
+		r.MaxErrorPercent, r.MinRequests, r.Analysis = comparison.NoErrorLimit, comparison.NoStepMinimum, []*donav1.AnalysisQuery{comparison.Query()}
+	case fixedGate:
+		r.MaxErrorPercent, r.MinRequests, r.StepSeconds = 100, 1, 60
+		r.Analysis = []*donav1.AnalysisQuery{{Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
+	default:
+		limits.SelectGate(r, gate)
+	}
+	return r
+}
+
+// analyzer calls the plugins without their processes.
+type analyzer struct{}
+
+func (analyzer) Validate(context.Context, string, *structpb.Struct) (bool, error) { return true, nil }
+
+func (analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) (m rollout.Measurement, err error) {
+	var reply *pluginv1.EvaluateReply
+	switch provider {
+	case comparison.Provider:
+		reply, err = comparison.Evaluate(ctx, req)
+	case sequential.Name:
+		reply = sequential.Evaluate(sequential.Config{Limit: req.Query.Config.Fields["limit"].GetNumberValue()}, req)
+	default:
+		reply = fixedThresholds(req)
+	}
+	return rollout.Measurement{Verdict: rollout.Verdict(reply.GetVerdict()), Detail: reply.GetDetail(), Evidence: reply.GetEvidence(), State: reply.GetState()}, err
+}
+
+// fixedThresholds requires 99% success and a p99 of 500 ms at the end of each one-minute step.
+func fixedThresholds(req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
+	w := req.Canary
+	slow := w.Requests
+	if i, _ := slices.BinarySearch(w.UpperUs, 500_000); i > 0 {
+		slow -= w.Counts[i-1]
+	}
+	if time.Since(req.StepStartedAt.AsTime()) >= time.Minute && 100*max(w.Errors, slow) > w.Requests {
+		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH}
+	}
+	return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS}
+}
+
+// host serves the real service plane and rollout controller to the proxies, in memory.
+type host struct {
+	donav1.UnimplementedControlPlaneServer
+	rollouts *rollout.Controller
+	t        *testing.T
+	store    store.Store
+	plane    *service.Plane
+	reports  *service.Reports
+	listener *bufconn.Listener
+	edit     func(*donav1.CallOutcome) // imitates another kind of caller; may be nil
+
+	mu          sync.Mutex
+	transitions []rollout.Transition
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newHost(t *testing.T, edit func(*donav1.CallOutcome)) *host {
+	h := &host{t: t, store: embedded.OpenMemory(embedded.Options{}), listener: bufconn.Listen(1 << 16), edit: edit}
+	log := audit.New("example.org")
+	h.plane = service.New(h.store, log, "simulated")
+	h.rollouts = rollout.New(rollout.Options{Store: h.store, Service: h.plane, Audit: log, Analyzer: analyzer{}, HostID: "simulated",
+		Changed: func(_ store.Tx, change rollout.Transition) error {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.transitions = append(h.transitions, change)
+			return nil
+		}})
+	h.reports = service.NewReports(h.plane, h.rollouts, time.Now, nil)
+	for _, variant := range []string{stable, canary} {
+		must(t, h.store.Update(t.Context(), store.Soft, func(tx store.Tx) error {
+			return h.plane.Registered(tx, &statev1.Lease{Scope: web, Id: variant}, nil, &donav1.EndpointHeartbeat{EndpointId: variant, Address: variant + ":80", Variant: variant, Region: "eu"})
+		}))
+	}
+	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
+	donav1.RegisterControlPlaneServer(server, h)
+	var running sync.WaitGroup
+	running.Go(func() { _ = server.Serve(h.listener) })
+	running.Go(func() { _ = h.rollouts.Run(t.Context()) })
+	t.Cleanup(func() {
+		server.Stop()
+		running.Wait()
+		must(t, h.store.Close())
+	})
+	return h
+}
+
+func (h *host) dial(ctx context.Context, _ string) (net.Conn, error) {
+	return h.listener.DialContext(ctx)
+}
+
+func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPlane_WatchConfigServer) error {
+	ctx := stream.Context()
+	changed := h.store.Watch(ctx, h.plane.Source().Prefix(web))
+	for ctx.Err() == nil {
+		var snapshot *service.Snapshot
+		err := h.store.View(ctx, func(tx store.ReadTx) (err error) {
+			snapshot, err = h.plane.Build(tx, web, nil)
+			return err
+		})
+		if err == nil {
+			err = stream.Send(snapshot.Config)
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (h *host) ReportStats(ctx context.Context, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
+	if h.edit != nil {
+		for _, call := range batch.Calls {
+			h.edit(call)
+		}
+	}
+	ack, _, err := h.reports.Take(ctx, service.Reporter{}, batch)
+	return ack, err
+}
+
+// latest returns the newest transition.
+func (h *host) latest() rollout.Transition {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.transitions[len(h.transitions)-1]
+}
+
+func (h *host) count(event rollout.Event) (n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, change := range h.transitions {
+		if change.Event == event {
+			n++
+		}
+	}
+	return n
+}
+
+func (h *host) detail() (d *donav1.RolloutDetail) {
+	must(h.t, h.store.View(h.t.Context(), func(tx store.ReadTx) (err error) {
+		d, err = h.rollouts.Detail(tx, web, "")
+		return err
+	}))
+	return d
+}

@@ -1,0 +1,173 @@
+// Package verdictsim tests and benchmarks the verdicts of rollouts in virtual time. Requests
+// pass through two real reverse proxies, which report to the real service plane, controller
+// and plugins. Only the clients, the application and the network are simulated.
+package verdictsim
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+// scenario is the input of one simulated rollout. The seed determines the traffic, the faults
+// and the sticky cohorts. It does not determine the variant of a request without a cookie, or
+// which calls a busy proxy samples.
+type scenario struct {
+	trace     *trace
+	rate      float64 // requests per second
+	clients   int     // the trace's clients are merged into this many; 0 = unchanged
+	notSticky bool
+	release   release
+	gate      string // empty = compare
+	seed      uint64
+
+	settings func(*donav1.StartRolloutRequest) // optional
+	reports  func(*donav1.CallOutcome)         // optional
+}
+
+type simulation struct {
+	scenario
+	*host
+	proxies  []*dona.Ingress
+	random   *rand.Rand
+	position int // in the trace
+	started  time.Time
+	incident time.Duration
+
+	mu             sync.Mutex
+	cookies, pages map[int]string // by client
+	firstCanary    time.Time
+	canaryRequests int
+}
+
+// simulate starts the rollout and calls test in virtual time.
+func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
+	cryptotest.SetGlobalRandom(t, c.seed)
+	rollout.NewID("r", time.Now()) // so that the next ID comes from the seed, not from the previous ID
+	synctest.Test(t, func(t *testing.T) {
+		s := &simulation{scenario: c, host: newHost(t, c.reports), random: rand.New(rand.NewPCG(c.seed, 1)), cookies: map[int]string{}, pages: map[int]string{}}
+		s.position, s.incident = s.random.IntN(len(c.trace.requests)), time.Duration(s.random.IntN(200))*time.Second
+		s.start()
+		for range 2 {
+			client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
+			must(t, err)
+			t.Cleanup(func() { _ = client.Close() })
+			proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !c.notSticky, Transport: s})
+			must(t, cmp.Or(err, client.Service(web).Ready(t.Context())))
+			s.proxies = append(s.proxies, proxy)
+		}
+		test(t, s)
+	})
+}
+
+func (s *simulation) start() {
+	spec := defaultRollout(cmp.Or(s.gate, comparison.Provider))
+	if s.settings != nil {
+		s.settings(spec)
+	}
+	s.started = time.Now()
+	must(s.t, s.rollouts.Start(s.t.Context(), "test", spec))
+}
+
+// replay sends traffic until the rollout ends or the time is up, and returns its status.
+func (s *simulation) replay(limit time.Duration) *donav1.RolloutStatus {
+	var inFlight sync.WaitGroup
+	var pause time.Duration // a burst saves up its gaps
+	for end := time.Now().Add(limit); time.Now().Before(end) && s.latest().Record.EndedMs == 0; s.position++ {
+		r := s.trace.requests[s.position%len(s.trace.requests)]
+		if pause += time.Duration(s.random.ExpFloat64() / s.rate * float64(time.Second)); !r.burst {
+			time.Sleep(pause)
+			pause = 0
+		}
+		req, x := s.prepare(r)
+		proxy := s.proxies[s.random.IntN(len(s.proxies))]
+		inFlight.Go(func() { s.send(proxy, req, x.client) })
+		synctest.Wait() // keeps the order of requests
+	}
+	inFlight.Wait()
+	return s.detail().Status
+}
+
+type exchangeKey struct{}
+
+// prepare builds the request of a browser with a cookie jar.
+func (s *simulation) prepare(r request) (*http.Request, *exchange) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.clients > 0 {
+		r.client %= s.clients
+	}
+	if s.release.rewrite != nil {
+		s.release.rewrite(&r, s.pages[r.client], s.random)
+	}
+	r.latency = time.Duration(float64(r.latency) * math.Exp(0.5*s.random.NormFloat64()))
+	x := &exchange{request: r, location: "/elsewhere", minor: r.path == s.trace.minorPath, dice: s.random.Float64(), elapsed: time.Since(s.started), incident: s.incident}
+	mode := "navigate"
+	if slices.Contains([]string{".css", ".js", ".png", ".jpg", ".gif", ".ico", ".ttf"}, path.Ext(r.path)) {
+		mode = "no-cors"
+	}
+	req := &http.Request{
+		Method: r.method, URL: &url.URL{Path: r.path}, Host: "example.org", ProtoMajor: 1, ProtoMinor: 1, RemoteAddr: "127.0.0.1:1",
+		Header: http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[r.client]}}, Body: http.NoBody,
+	}
+	return req.WithContext(context.WithValue(context.Background(), exchangeKey{}, x)), x
+}
+
+func (s *simulation) send(proxy *dona.Ingress, req *http.Request, client int) {
+	var result dona.IngressResult
+	response := &httptest.ResponseRecorder{}
+	proxy.Forward(response, req, &result)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cookie, _, set := strings.Cut(response.Header().Get("Set-Cookie"), ";"); set {
+		s.cookies[client] = cookie
+	}
+	if req.Header.Get("Sec-Fetch-Mode") == "navigate" {
+		s.pages[client] = result.Endpoint.Variant
+	}
+}
+
+var body = strings.Repeat("x", 2000)
+
+// RoundTrip is the application.
+func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
+	x := *req.Context().Value(exchangeKey{}).(*exchange)
+	if x.canary = req.URL.Hostname() == canary; x.canary {
+		s.mu.Lock()
+		s.canaryRequests++
+		s.firstCanary = cmp.Or(s.firstCanary, time.Now())
+		x.canaryAge = time.Since(s.firstCanary)
+		s.mu.Unlock()
+	}
+	if s.release.respond != nil {
+		s.release.respond(&x)
+	}
+	time.Sleep(x.latency)
+	resp := &http.Response{StatusCode: x.status, Header: http.Header{}, Body: http.NoBody, Request: req}
+	if x.status/100 == 3 && x.status != http.StatusNotModified {
+		resp.Header.Set("Location", (&url.URL{Path: x.location}).String())
+	}
+	if n := min(x.bytes, len(body)); n > 0 && req.Method != http.MethodHead && x.status != http.StatusNotModified {
+		resp.Body, resp.ContentLength = io.NopCloser(strings.NewReader(body[:n])), int64(n)
+	}
+	return resp, nil
+}
