@@ -150,11 +150,15 @@ func poll(t *testing.T, check func() error) {
 	})
 }
 
-// retry runs a CLI command until the host is ready to accept it.
+// retry repeats a CLI command while the host or a plugin is unavailable, which released
+// CLIs do not do themselves. Any other error fails the test.
 func (d *deployment) retry(command string, args ...string) {
 	d.t.Helper()
 	poll(d.t, func() error {
-		_, err := d.run(d.cli.program("dona"), append(strings.Fields(command), args...)...)
+		_, err := d.run(d.cli.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
+		if err != nil && !strings.Contains(err.Error(), "UNAVAILABLE") {
+			d.t.Fatal(err)
+		}
 		return err
 	})
 }

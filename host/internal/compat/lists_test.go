@@ -11,7 +11,7 @@ import (
 )
 
 func TestReleasedProgramsNeverBroadenLongLists(t *testing.T) {
-	eachRelease(t, testReleasedProgramsNeverBroadenLongLists)
+	eachReleaseIf(t, before030, testReleasedProgramsNeverBroadenLongLists)
 }
 
 func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {

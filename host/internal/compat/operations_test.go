@@ -53,7 +53,7 @@ func testOperationsGuide(t *testing.T, released version) {
 		g.enroll("--service "+service, service)
 	}
 	g.enroll("--path admin/alice", "alice")
-	g.serve("v1", "web")
+	g.serve("web", "v1", "web")
 	proxy := freeAddress(t)
 	g.start(current.program("dona"), "proxy", "--identity", g.path("edge"), "--listen", proxy, "--service", "web")
 	awaitVariant(t, proxy, "v1")
@@ -79,7 +79,7 @@ func testOperationsGuide(t *testing.T, released version) {
 
 	g.follow("Enroll a workload", "spiffe://prod.example.org/svc/web")
 	g.dona("policy set web --hold-new-variants")
-	g.serve("v2", "id-web")
+	g.serve("web", "v2", "id-web")
 	g.follow("Roll out from CI", "PROMOTED")
 	awaitVariant(t, proxy, "v2")
 
@@ -178,10 +178,10 @@ until dona flag set web kept --percent 5 --variant v2; do sleep 0.3; done`)
 }
 
 // serve registers a web server that responds with its variant.
-func (g *guide) serve(variant, identityDir string) {
+func (d *deployment) serve(service, variant, identityDir string) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, variant) }))
-	g.t.Cleanup(server.Close)
-	g.start(current.program("dona"), "register", "web", "--identity", g.path(identityDir), "--variant", variant, "--address", server.Listener.Addr().String())
+	d.t.Cleanup(server.Close)
+	d.start(current.program("dona"), "register", service, "--identity", d.path(identityDir), "--variant", variant, "--address", server.Listener.Addr().String())
 }
 
 func awaitVariant(t *testing.T, proxy, want string) {

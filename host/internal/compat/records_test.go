@@ -48,6 +48,7 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 	d.dona("apply -f", d.write("shop.yaml", serviceFile))
 	d.enroll("--service shop", "shop")
 	d.start(released.program("dona"), "register", "shop", "--identity", d.path("shop"), "--variant", "v1", "--address", receiver.Listener.Addr().String())
+	d.awaitEndpoints("shop", 1)
 	d.retry("rollout start shop --canary v2 --stable v1 --steps 10,100 --step 1h")
 	d.dona("rollout abort shop --reason", "before the upgrade")
 	d.dona("rollout start shop --canary v3 --stable v1 --steps 10,100 --step 1h") // moves the first one to the history

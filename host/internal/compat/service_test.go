@@ -9,7 +9,10 @@ import (
 	"math"
 	"net/http"
 	"os"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/spawn"
@@ -35,6 +38,24 @@ func (d *deployment) configureService() {
 func (d *deployment) status() *donav1.StatusReply {
 	d.t.Helper()
 	return query(d, &donav1.StatusReply{}, "status checkout")
+}
+
+// awaitEndpoints waits until the service exists and has n eligible endpoints.
+func (d *deployment) awaitEndpoints(service string, n int) {
+	d.t.Helper()
+	poll(d.t, func() error {
+		out, err := d.run(d.cli.program("dona"), "--json", "status", service)
+		if err != nil {
+			return err
+		}
+		var status donav1.StatusReply
+		must(d.t, protojson.Unmarshal(out, &status))
+		eligible := slices.DeleteFunc(status.GetConfig().GetEndpoints(), func(e *donav1.Endpoint) bool { return e.GetLbWeight() == 0 })
+		if len(eligible) < n {
+			return fmt.Errorf("want %d eligible endpoints, got %s", n, out)
+		}
+		return nil
+	})
 }
 
 // app is a running testdata/app.

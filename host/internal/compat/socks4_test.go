@@ -11,9 +11,9 @@ import (
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
-// A released gateway rejects a whole snapshot that has one SOCKS4 proxy.
+// A gateway before 0.3.0 rejects a whole snapshot that has one SOCKS4 proxy.
 func TestReleasedGatewayIsNotSentSOCKS4(t *testing.T) {
-	eachRelease(t, func(t *testing.T, released version) {
+	eachReleaseIf(t, before030, func(t *testing.T, released version) {
 		d := newDeployment(t, released, "embedded")
 		d.cli = current
 		d.startHost(current)

@@ -46,8 +46,12 @@ func testRestoreReleasedBackup(t *testing.T, released version) {
 		d.cli = current
 		d.dona("store check --file backup.db")
 		d.dona("store restore backup.db --data-dir host/data")
-		for _, key := range []string{"ca", "attestation.key", "attestation.pem"} { // not part of a backup
-			must(t, os.Rename(d.path("lost/"+key), d.path("host/data/"+key)))
+		omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
+		if !before030(released) {
+			omitted = append(omitted, "cluster-plugins")
+		}
+		for _, name := range omitted {
+			must(t, os.Rename(d.path("lost/"+name), d.path("host/data/"+name)))
 		}
 	})
 }
@@ -56,11 +60,16 @@ func testRestoreReleasedBackup(t *testing.T, released version) {
 // the current host on the same data. The released SDK and gateway keep running.
 func upgrade(d *deployment, released version, stop func()) {
 	t := d.t
-	checkNewerRecords := func() {}
-	if released.name == "0.1.0" {
+	var checks []func() // of records that not every release has
+	switch released.name {
+	case "0.1.0":
 		d.startHost(released)
-	} else {
-		checkNewerRecords = d.startWithNewerRecords(released)
+	case "0.2.0":
+		checks = append(checks, d.startWithNewerRecords(released))
+	default:
+		d.trustSigningKey()
+		checks = append(checks, d.startWithNewerRecords(released), d.storeFlagHistory(), d.storeClusterPlugin(),
+			d.storeAutomaticServices(released), d.storeStickyCookies(released))
 	}
 	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	d.configureService()
@@ -98,7 +107,9 @@ func upgrade(d *deployment, released version, stop func()) {
 		t.Error("the upgrade moved units between variants")
 	}
 	d.expectRecords(d.records(), before)
-	checkNewerRecords()
+	for _, check := range checks {
+		check()
+	}
 	d.dona("svid issue --out late --token", bootstrap.GetToken())
 	a.awaitPlugins()
 	d.checkGateway(gateway)

@@ -41,8 +41,20 @@ func releases(t *testing.T) (all []version) {
 
 // eachRelease runs test for every release, in parallel with all other tests.
 func eachRelease(t *testing.T, test func(t *testing.T, released version)) {
+	eachReleaseIf(t, func(version) bool { return true }, test)
+}
+
+// before030 selects the releases without flag history, long lists, SOCKS4, automatic
+// rollouts, cluster plugins and sticky cookies.
+func before030(v version) bool { return v.name == "0.1.0" || v.name == "0.2.0" }
+
+// eachReleaseIf is eachRelease for the selected releases.
+func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {
 	t.Parallel()
 	for _, released := range releases(t) {
+		if !selected(released) {
+			continue
+		}
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			test(t, released)

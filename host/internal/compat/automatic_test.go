@@ -1,0 +1,53 @@
+//go:build compat
+
+package compat
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// storeAutomaticServices creates one service with dona run and one from a file without a
+// gate. The returned function checks that their next rollouts use the sequential gate.
+func (d *deployment) storeAutomaticServices(released version) (check func()) {
+	services := []string{"created", "applied"}
+	run := func(v version, service, variant string) {
+		// The instance only has to listen, and a proxy does.
+		d.start(v.program("dona"), "run", service, "--identity", d.path(service), "--variant", variant, "--",
+			v.program("dona"), "proxy", "--identity", d.path(service), "--service", service, "--listen", "127.0.0.1:{port}")
+	}
+	export := func(service string) string { return query(d, &donav1.ExportReply{}, "export "+service).GetContent() }
+	d.dona("apply -f", d.write("no-gate.yaml", "{service: applied, rollout: {auto: true, steps: [20, 100], step: 1h}}"))
+	for _, service := range services {
+		d.enroll("--service "+service, service)
+		run(released, service, "v1")
+		d.awaitEndpoints(service, 1)
+		d.dona("rollout watch --variant v1", service)
+		d.write(service+".yaml", export(service))
+	}
+
+	return func() {
+		_, err := d.run(current.program("dona"), "--timeout=1m", "apply", "-f", "no-gate.yaml")
+		must(d.t, err)
+		for _, service := range services {
+			d.dona("diff --prune -f", service+".yaml") // fails if anything would change
+			run(current, service, "v2")
+		}
+		for _, service := range services {
+			poll(d.t, func() error {
+				rollout := query(d, &donav1.StatusReply{}, "status "+service).GetRollout()
+				sequential := slices.ContainsFunc(rollout.GetAnalysis(), func(r *donav1.AnalysisResult) bool { return r.GetProvider() == "sequential" })
+				if rollout.GetCanaryVariant() != "v2" || !sequential {
+					return fmt.Errorf("%s: want a rollout of v2 with the sequential gate, got %v", service, rollout)
+				}
+				return nil
+			})
+			if got := export(service); !strings.Contains(got, "gate: sequential") {
+				d.t.Errorf("the template lost its gate:\n%s", got)
+			}
+		}
+	}
+}
