@@ -125,10 +125,20 @@ soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL 
 	@.ci/install redis-server
 	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),5)
 
+.PHONY: api-check
+api-check: ## check the exported Go API against every release
+	@.ci/compat api
+
 .PHONY: compat
-compat: ## check the API, stored data and clients against every release
+compat: api-check ## check stored data and clients against every release, and run the last release's CLI tests
 	@.ci/install redis-server || true
 	@.ci/compat
+	@.ci/compat released-tests -short
+
+.PHONY: compat-full
+compat-full: api-check tools ## like compat, but also run the last release's system tests
+	@COMPAT_CONTROLS=1 .ci/compat
+	@.ci/compat released-tests
 
 .PHONY: test-dist
 test-dist: ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags

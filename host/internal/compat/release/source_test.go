@@ -1,0 +1,44 @@
+//go:build compat
+
+package release
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+type release struct{ version, commit string }
+
+// releases returns the releases that .ci/compat has extracted, oldest first.
+func releases(t *testing.T) (all []release) {
+	t.Helper()
+	for pair := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
+		version, commit, _ := strings.Cut(pair, "=")
+		all = append(all, release{version, commit})
+	}
+	if len(all) == 0 {
+		t.Fatal("COMPAT_RELEASES is not set; run make compat")
+	}
+	return all
+}
+
+// cached returns a path in the cache directory of a commit, or of "current".
+func cached(commit, name string) string {
+	return filepath.Join(os.Getenv("COMPAT_CACHE"), commit, name)
+}
+
+// output runs a program in dir and returns its standard output.
+func output(t *testing.T, dir, program string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, &stderr)
+	}
+	return string(out)
+}
