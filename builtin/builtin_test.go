@@ -108,6 +108,15 @@ func TestEveryBuiltinHasAPage(t *testing.T) {
 	}
 }
 
+// A built-in takes precedence over an installed plugin, which may be older than the gate.
+func TestTheNameCompareIsLeftToUsers(t *testing.T) {
+	for _, p := range builtin.All() {
+		if p.Name() == "compare" {
+			t.Errorf("a built-in %s is named compare", p.Kind())
+		}
+	}
+}
+
 func TestHiddenArgumentsNeedTheHost(t *testing.T) {
 	for _, args := range [][]string{{"__dona-plugin", "strategy/round-robin"}, {"__dona-watchdog"}} {
 		cmd := exec.Command(os.Args[0], args...)

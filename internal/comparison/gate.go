@@ -6,8 +6,9 @@ package comparison
 import donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 const (
-	// Provider is the name of the gate and of its analysis plugin.
-	Provider = "compare"
+	// Provider is the name of the gate's analysis plugin. A built-in named "compare" would
+	// replace a plugin that a user has already installed under that name.
+	Provider = "dona-compare"
 	// CheckName distinguishes the gate from a check of a user's plugin with the same name.
 	CheckName = "built-in comparison"
 
