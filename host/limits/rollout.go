@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,21 +58,21 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "default step duration, in whole seconds",
 		Description: "Duration of each step. Default: %s.",
 	}, {
-		Key: "gate", Flag: "gate", Choices: []string{thresholdGate, sequentialGate}, Default: thresholdGate, // see SelectGate
-		Usage:       "error rate test: threshold, or sequential (recommended)",
-		Description: "Error rate test. Default: sequential (recommended) with auto, otherwise %s.",
+		Key: "gate", Flag: "gate", Choices: []string{thresholdGate, sequentialGate, comparison.Gate}, Default: thresholdGate, // see SelectGate
+		Usage:       "compare (recommended) tests whether the canary is worse than stable; sequential and threshold test only its error rate",
+		Description: "compare (recommended) tests whether the canary is worse than stable; the others test only its error rate. Default: compare if the service already has it, otherwise sequential with auto and %s without.",
 	}, {
 		Field: "max_error_percent", Key: "max_error", Flag: "max-error", Value: &r.MaxErrorPercent, Default: "5", ClientDefault: true, Safeguard: true,
-		Usage:       "error rate limit in `percent`",
-		Description: "Error rate limit in percent. Default: %s.",
+		Usage:       "error rate limit in `percent`; --gate compare has none unless you set it",
+		Description: "Error rate limit in percent. Default: none with the compare gate, otherwise %s.",
 	}, {
 		Field: "min_requests", Key: "min_requests", Flag: "min-requests", Value: &r.MinRequests, Max: MaxMinRequests, Default: "20", ClientDefault: true,
-		Usage:       "canary requests required in each step",
-		Description: "Canary requests required in each step. Default: %s.",
+		Usage:       "canary requests required in each step; --gate compare counts the default over all steps",
+		Description: "Canary requests required in each step. Default: %s, which the compare gate counts over all steps.",
 	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
-		Usage:       "the service gets no requests: decide on queries or approvals alone",
-		Description: "The service gets no requests: decide on queries or approvals alone.",
+		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",
+		Description: "The service gets no requests: decide on queries or approvals, or with the compare gate on health alone.",
 	}, {
 		Field: "warmup_seconds", Key: "warmup", Flag: "warmup", Value: &r.WarmupSeconds, Unit: time.Second, Max: MaxStepSeconds,
 		Usage:       "time after the canary's first call during which the built-in checks ignore its calls",
@@ -147,7 +148,8 @@ func DefaultTemplate() *donav1.StartRolloutRequest {
 	return r
 }
 
-// AutomaticTemplate returns the settings of a rollout section that has only "auto: true".
+// AutomaticTemplate returns the settings of a rollout section that has only "auto: true",
+// for a service without the compare gate.
 func AutomaticTemplate() *donav1.StartRolloutRequest {
 	r := DefaultTemplate()
 	r.Auto = true
@@ -229,8 +231,11 @@ func must[T any](v T, err error) T {
 // SelectGate applies one of the gate's Choices to r, or the default if gate is empty, which
 // is sequential for an automatic rollout. It returns the check of the sequential provider,
 // if any, which replaces the threshold gate: the one that r already has, or a new one. ok
-// is false if gate contradicts that check.
+// is false if gate contradicts that check. The limits of r are not changed.
 func SelectGate(r *donav1.StartRolloutRequest, gate string) (sequential *donav1.AnalysisQuery, ok bool) {
+	if gate == comparison.Gate && !comparison.Selected(r) {
+		r.Analysis = append(r.Analysis, comparison.Query())
+	}
 	if i := slices.IndexFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return q.GetProvider() == sequentialGate }); i >= 0 {
 		return r.Analysis[i], gate != thresholdGate
 	}

@@ -7,8 +7,10 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
@@ -53,8 +55,8 @@ func automatic(tx store.ReadTx, service string) (bool, error) {
 	return template.Auto, err
 }
 
-// createAutomatic creates a lease's service as dona apply would for rollout: {auto: true}.
-// It leaves an existing service unchanged.
+// createAutomatic creates a lease's service with automatic rollouts. It leaves an existing
+// service unchanged.
 func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
 	if exists, err := p.Exists(tx, lease.Scope); err != nil || exists {
 		return err
@@ -72,7 +74,10 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
 }
 
 func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string) error {
-	template := limits.AutomaticTemplate()
+	template, err := initialTemplate(tx)
+	if err != nil {
+		return err
+	}
 	template.Service = service
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
 		return err
@@ -86,4 +91,18 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string) error 
 	return p.audit.Append(tx, service, audit.Entry{Kind: "service.apply", Actor: actor, Detail: map[string]string{
 		"changed": audit.Value([]string{"policy", "rollout", "service"}), "reason": reason,
 	}})
+}
+
+// initialTemplate returns rollout: {auto: true, gate: compare}. It uses the sequential gate
+// while the cluster has a host that would not record the calls for a comparison.
+func initialTemplate(tx store.ReadTx) (*donav1.StartRolloutRequest, error) {
+	// Untagged builds of the first releases report a version that starts with 0.0.
+	if old, err := cluster.RunsRelease(tx, "0.0", "0.1", "0.2", "0.3"); err != nil || old {
+		return limits.AutomaticTemplate(), err
+	}
+	template := limits.DefaultTemplate()
+	template.Auto = true
+	limits.SelectGate(template, comparison.Gate)
+	comparison.DefaultLimits(template, false, false)
+	return template, nil
 }

@@ -28,6 +28,8 @@ type plan struct {
 	revert *donav1.StartRolloutRequest // to a standby variant
 	abort  bool                        // the active rollout
 	result *donav1.ServiceChanges
+
+	rollout *donav1.StartRolloutRequest // the document's template with its gate resolved
 }
 
 // A step is one request, with the place in the document that causes it.
@@ -53,7 +55,10 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	if d.requoted {
 		p.warn("a stored rule has an unquoted value that looks like a list or a variable but is one literal value; dona validate shows where")
 	}
-	p.compare(stored, p.resolveFlags())
+	desired := *p.resolveFlags()
+	p.rollout = p.resolveGate()
+	desired.rollout = p.rollout
+	p.compare(stored, &desired)
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err
 	}

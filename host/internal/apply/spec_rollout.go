@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -45,7 +46,10 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 		default:
 			c = settingCodec(s, i)
 		}
-		if s.ClientDefault || s.Key == "reshuffle" {
+		unset := s.Key == "max_error" && r.MaxErrorPercent == comparison.NoErrorLimit || s.Key == "min_requests" && r.MinRequests == comparison.NoStepMinimum
+		if unset && gates[gate] == comparison.Gate {
+			c.empty = true
+		} else if s.ClientDefault || s.Key == "reshuffle" {
 			c = c.with(explicit)
 		}
 		if s.Safeguard {
@@ -62,6 +66,8 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 		}
 		if _, ok := limits.SelectGate(r, name); !ok {
 			locate(v, "gate").Refuse("cannot be threshold with a check of the sequential provider, which replaces it")
+		} else if name == comparison.Gate {
+			comparison.DefaultLimits(r, has(v, "max_error"), has(v, "min_requests"))
 		} else if len(r.Analysis) > len(queries) && (maxError == 0 || maxError > 9900) {
 			locate(v, "max_error").Refuse("must be between 0.01%% and 99%% with the sequential gate")
 			r.Analysis = queries // or CheckPlan would report it again

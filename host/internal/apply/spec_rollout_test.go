@@ -108,6 +108,8 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 		return want
 	}
 	compare("--reshuffle", "") // the only default that differs
+	compare("--reshuffle --gate compare", "gate: compare")
+	compare("--reshuffle --gate compare --max-error 5 --min-requests 20", "gate: compare, max_error: 5, min_requests: 20")
 	all := compare(allFlags, allKeys)
 	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 

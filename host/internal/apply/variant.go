@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -112,15 +113,15 @@ func (p *plan) chooseStable() string {
 func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
 	switch {
 	case p.change("rollout") != nil:
-		return p.doc.rollout
+		return p.rollout
 	case p.caller.Admin:
 		return stored.rollout
 	}
-	return cmp.Or(p.doc.rollout, p.redacted(stored).rollout)
+	return cmp.Or(p.rollout, p.redacted(stored).rollout)
 }
 
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
-	if r := p.doc.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic {
+	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparison.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -156,7 +157,24 @@ func (n *Node) Peers(tx store.ReadTx) ([]*statev1.HostRecord, error) {
 }
 
 // PeersWithin returns the other hosts that have sent a heartbeat within d.
-func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) (peers []*statev1.HostRecord, err error) {
+func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) ([]*statev1.HostRecord, error) {
+	return hostsWithin(tx, d, n.o.HostID)
+}
+
+// RunsRelease reports whether a live host runs one of the minor releases, such as "0.3".
+func RunsRelease(tx store.ReadTx, releases ...string) (bool, error) {
+	hosts, err := hostsWithin(tx, memberGone, "")
+	for _, host := range hosts {
+		for _, release := range releases {
+			if strings.HasPrefix(strings.TrimPrefix(host.Version, "v"), release+".") {
+				return true, nil
+			}
+		}
+	}
+	return false, err
+}
+
+func hostsWithin(tx store.ReadTx, d time.Duration, except string) (peers []*statev1.HostRecord, err error) {
 	entries, err := tx.Scan(memberIndex, uint64(max(tx.Now().Add(-d).UnixMilli(), 0)), store.MaxScore, 0)
 	if err != nil {
 		return nil, err
@@ -167,7 +185,7 @@ func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) (peers []*statev1.H
 		if err != nil {
 			return nil, err
 		}
-		if version != 0 && m.Id != n.o.HostID {
+		if version != 0 && m.Id != except {
 			peers = append(peers, m)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -39,10 +40,13 @@ func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
 	return plain
 }
 
-// explainOldHost rewords the error with which a 0.1.0 host rejects a schedule.
+// explainOldHost rewords the errors with which older hosts reject a schedule or the compare gate.
 func explainOldHost(c *cliapp.Conn, err error) error {
 	if err != nil && strings.Contains(err.Error(), "steps has 0 percents") {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s runs 0.1.0, which supports only whole-percent --steps, --step, --max-error, --min-requests and basic checks; upgrade it or remove the other settings", c.Target)
+	}
+	if err != nil && strings.Contains(err.Error(), `"`+comparison.Provider+`": no analysis plugin`) {
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s does not support --gate compare, which requires 0.4.0; upgrade the host or use --gate sequential", c.Target)
 	}
 	return err
 }

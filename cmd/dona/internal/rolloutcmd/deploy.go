@@ -51,7 +51,7 @@ in each --region and none of another release, then shifts traffic:
   recreate    the same, but the release may reuse the variant that serves
   canary      in steps, with the flags of "dona rollout start"
 
-  dona deploy start checkout --release 7 --strategy canary --stable v1 \
+  dona deploy start checkout --release 7 --strategy canary --stable v1 --gate compare \
     --region eu-west --steps 5,25,100 --step 30s --watch`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

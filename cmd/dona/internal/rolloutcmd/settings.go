@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -129,6 +130,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	}
 	if r.MinRequests == 0 && !r.NoTraffic {
 		a.Warnf("--min-requests 0 still requires one request in each step; for a service without requests, use --no-traffic")
+	}
+	if gate == comparison.Gate {
+		comparison.DefaultLimits(r, f.set.Changed("max-error"), f.set.Changed("min-requests"))
 	}
 	// A sequential test cannot use 0, so --max-error 0 selects config.limit.
 	limit := float64(100*r.MaxErrorPercent+r.MaxErrorFraction) / 100
