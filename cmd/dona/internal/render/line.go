@@ -7,12 +7,32 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Line describes a rollout in one line, for output that cannot be redrawn. It omits the checks
 // and reasons that need no attention.
 func Line(r Rollout) string {
+	if left := timeLeft(r.Status); left != "" {
+		return untimedLine(r) + "; " + left
+	}
+	return untimedLine(r)
+}
+
+// timeLeft is the host's estimate of the time until the promotion; empty if it has none.
+func timeLeft(st *donav1.RolloutStatus) string {
+	switch left := st.GetSecondsLeft(); {
+	case left == 0 || Ended(st.GetState()):
+		return ""
+	case left < 90:
+		return fmt.Sprintf("about %d s left", left)
+	default:
+		return fmt.Sprintf("about %d min left", (left+30)/60)
+	}
+}
+
+func untimedLine(r Rollout) string {
 	parts := []string{Clean(r.Status.GetService()) + " " + Brief(r, true), extraReason(r.Status), attention(r.Status)}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
@@ -57,6 +77,9 @@ func checkName(a *donav1.AnalysisResult) string {
 // capacityCheck is the check by which a step waits for enough endpoints.
 const capacityCheck = "capacity"
 
+// notMeasured matches the details that every check has briefly, as at the start of a step.
+var notMeasured = regexp.MustCompile(`^(not measured yet|stale:)`)
+
 // notableChecks describes the breaches, the running checks and the checks that hold the rollout.
 // Only the first of the latter has its detail, because they usually wait for the same requests.
 func notableChecks(st *donav1.RolloutStatus) (out []string) {
@@ -66,10 +89,13 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 		if a.GetDetail() != "" {
 			detail = " (" + Clean(a.GetDetail()) + ")"
 		}
-		switch {
+		switch gate := a.GetName() == comparison.CheckName; {
+		case gate && Ended(st.GetState()) && strings.Contains(st.GetReason(), a.GetDetail()): // the reason follows
 		case a.GetVerdict() == donav1.Verdict_VERDICT_BREACH:
 			out = append(out, checkName(a)+" BREACH"+detail)
 		case a.GetVerdict() == donav1.Verdict_VERDICT_PASS || Ended(st.GetState()):
+		case gate && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !notMeasured.MatchString(a.GetDetail()):
+			out = append(out, Clean(a.GetDetail()))
 		case a.GetRunningSinceUnix() > 0:
 			out = append(out, checkName(a)+" running since "+time.Unix(a.GetRunningSinceUnix(), 0).Format(time.TimeOnly))
 		case st.GetState() == donav1.RolloutStatus_STATE_HOLDING && !a.GetAdvisory(),
@@ -101,7 +127,7 @@ func extraReason(st *donav1.RolloutStatus) string {
 			reason = strings.TrimPrefix(reason, a.GetName()+": "+a.GetDetail())
 		}
 	}
-	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING {
+	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !strings.HasPrefix(reason, "drew new cohorts") {
 		return ""
 	}
 	return Clean(strings.TrimLeft(stepClause.ReplaceAllString(reason, ""), "; "))
@@ -145,5 +171,5 @@ func GoBack(v *donav1.VariantStatus) string {
 
 // ManualRollouts explains how to turn on a service's automatic rollouts.
 func ManualRollouts(service string) string {
-	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]s, rollout: {auto: true}}' | dona apply -f -", service))
+	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]s, rollout: {auto: true, gate: compare}}' | dona apply -f -", service))
 }

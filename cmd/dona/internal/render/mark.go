@@ -28,10 +28,10 @@ func gist(line string) string {
 func Mark(r Rollout) string {
 	st := r.Status
 	if st.GetState() == donav1.RolloutStatus_STATE_PENDING {
-		return startupStage + gist(Line(r))
+		return startupStage + gist(untimedLine(r))
 	}
 	resting := st.GetState() == donav1.RolloutStatus_STATE_PAUSED || Ended(st.GetState())
-	return fmt.Sprintf("%s %d %t\n%s", st.GetId(), st.GetStepIndex(), resting, gist(Line(r)))
+	return fmt.Sprintf("%s %d %t\n%s", st.GetId(), st.GetStepIndex(), resting, gist(untimedLine(r)))
 }
 
 func variantMark(v *donav1.VariantStatus, line string) string {

@@ -104,6 +104,9 @@ func (s Style) Block(r Rollout) []string {
 	if !Ended(st.GetState()) && begun(st) {
 		out = append(out, "  elapsed  "+dwell(st, r.StepDwell))
 	}
+	if left := timeLeft(st); left != "" {
+		out = append(out, "  overall  "+left)
+	}
 	out = append(out, s.checks(st)...)
 	if missing := missingNow(st); len(missing) > 0 && !Ended(st.GetState()) {
 		out = append(out, "  missing  "+s.Warn(strings.Join(missing, "; ")))

@@ -21,7 +21,7 @@ func Commands(a *cliapp.App) []*cobra.Command {
 
 func rolloutCommand(a *cliapp.App) *cobra.Command {
 	return cliapp.Group("rollout", "Start, watch and control canary rollouts",
-		startCommand(a), statusCommand(a), watchCommand(a),
+		startCommand(a), statusCommand(a), watchCommand(a), reportCommand(a), acceptCommand(a),
 		controlCommand(a, "pause", "Pause a rollout at its current weights; a breach still rolls it back", donav1.ControlRolloutRequest_ACTION_PAUSE),
 		controlCommand(a, "resume", "Resume a paused rollout", donav1.ControlRolloutRequest_ACTION_RESUME),
 		controlCommand(a, "approve", "Approve the step that is awaiting approval", donav1.ControlRolloutRequest_ACTION_APPROVE),
@@ -52,7 +52,7 @@ func showRollout(a *cliapp.App, c *cliapp.Conn, service string) error {
 }
 
 func noRollout(service string) error {
-	return cliapp.Failf("NOT_FOUND", "%s has no rollout; start one with: dona rollout start %s --canary VARIANT --stable VARIANT", service, service)
+	return cliapp.Failf("NOT_FOUND", "%s has no rollout; start one with: dona rollout start %s --canary VARIANT --stable VARIANT --gate compare", service, service)
 }
 
 // controlCommand returns a command that sends action with only a reason.

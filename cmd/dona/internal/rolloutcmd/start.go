@@ -32,22 +32,23 @@ func startCommand(a *cliapp.App) *cobra.Command {
 turn, and advances when the step duration has elapsed and every check passes.
 A breach rolls it back. Missing data holds it at the current step.
 
-The error gate evaluates the calls that clients report. --gate sequential is
-recommended: it rarely mistakes noise for a bad canary.
+The gate evaluates the calls that clients report. --gate compare is recommended:
+it tests whether the canary is worse than stable, and needs no thresholds.
+An error or latency limit that you set replaces that part of the comparison.
 
-  dona rollout start checkout --canary v2 --stable v1 --gate sequential \
-    --steps 0:approve,0.5:2m,25,100 --max-error 1 --max-latency 300ms --reshuffle
+  dona rollout start checkout --canary v2 --stable v1 --gate compare \
+    --steps 0:approve,0.5:2m,25,100 --reshuffle
 
 Add checks from an analysis plugin with --query:
 
-  dona rollout start checkout --canary v2 --stable v1 --steps 5,25,100 --step 30s \
+  dona rollout start checkout --canary v2 --stable v1 --gate compare --steps 5,25,100 \
     --prometheus http://127.0.0.1:9090 \
     --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[1m])))' \
     --max p99=0.5
 
 Run an installed script against the canary before it receives any traffic:
 
-  dona rollout start checkout --canary v2 --stable v1 --gate sequential \
+  dona rollout start checkout --canary v2 --stable v1 --gate compare \
     --provider smoke=exec --when smoke=before-traffic
 
 --analysis-file accepts every setting of a check: a JSON array of
@@ -134,7 +135,7 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 	}
 	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
 	if sequential, _ := limits.SelectGate(request, ""); sequential == nil && !f.settings.set.Changed("gate") && !request.NoTraffic {
-		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate sequential is recommended")
+		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate compare is recommended")
 	}
 	if !f.watch {
 		return showRollout(a, c, service)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -37,8 +36,8 @@ Exit codes: 0 promoted, 1 rolled back or aborted, 7 superseded (1 without
 --variant), 8 approval required, 9 no host was available, 10 --max-wait expired.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if err := limits.Name(variant); err != nil && cmd.Flags().Changed("variant") {
-				return cliapp.Usagef("--variant %v", err)
+			if err := checkNames(cmd, "variant"); err != nil {
+				return err
 			}
 			if maxWait < 0 {
 				return cliapp.Usagef("--max-wait must not be negative, got %s", maxWait)

@@ -1,0 +1,161 @@
+package render
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// A report is the content of dona rollout report.
+type report struct {
+	title  string
+	facts  []string
+	tables []*table
+}
+
+// RolloutReport shows a rollout's verdict and evidence on a terminal.
+func (s Style) RolloutReport(d *donav1.RolloutDetail) []string {
+	r := newReport(d, Clean)
+	out := append([]string{s.paint(stateColor(d.GetStatus().GetState()), r.title)}, r.facts...)
+	for _, t := range r.tables {
+		out = append(append(out, ""), t.lines(s)...)
+	}
+	return out
+}
+
+// MarkdownReport is RolloutReport as GitHub Flavored Markdown.
+func MarkdownReport(d *donav1.RolloutDetail) []string {
+	r := newReport(d, codeSpan)
+	out := []string{"### " + r.title, ""}
+	for _, fact := range r.facts {
+		out = append(out, "- "+fact)
+	}
+	for _, t := range r.tables {
+		out = append(out, "")
+		for i, row := range t.rows {
+			out = append(out, "| "+strings.Join(row, " | ")+" |")
+			if i == 0 {
+				out = append(out, strings.Repeat("|---", len(row))+"|")
+			}
+		}
+	}
+	return append(out, "")
+}
+
+// spanDelimiters percent-encodes what would end a code span or a table cell. Renderers disagree
+// about backslash escapes there.
+var spanDelimiters = strings.NewReplacer("`", "%60", "|", "%7C")
+
+// codeSpan prevents all markup, including automatic links and mentions, which escapes do not.
+func codeSpan(text string) string {
+	if text == "" {
+		return ""
+	}
+	return "`" + spanDelimiters.Replace(Clean(text)) + "`"
+}
+
+// newReport passes all untrusted text, such as paths, through quote.
+func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
+	st := d.GetStatus()
+	r := &report{}
+	r.title = fmt.Sprintf("%s %s -> %s: %s", quote(st.GetService()), quote(st.GetStableVariant()), quote(st.GetCanaryVariant()), State(st.GetState()))
+	r.fact("Reason", quote(st.GetReason()))
+	r.fact("Warning", quote(attention(st)))
+	r.fact("Difference", quote(st.GetDifference()))
+	r.fact("Accepted", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
+	r.fact("Rollout", quote(st.GetId()))
+	r.fact("Time", timeLeft(st))
+	if end := d.GetEndedUnixMs(); end > 0 {
+		r.fact("Duration", time.UnixMilli(end).Sub(time.UnixMilli(d.GetStartedUnixMs())).Round(time.Second).String())
+	}
+
+	traffic := &table{right: columns(2, 3)}
+	traffic.add("Traffic", "Measure", quote(st.GetStableVariant())+" (stable)", quote(st.GetCanaryVariant())+" (canary)")
+	all := d.GetComparison().GetAll()
+	if d.GetComparison() == nil {
+		all = totalsOf(d)
+	}
+	compareRows(traffic, "All routes", all)
+	compareRows(traffic, "xDS and older callers", d.GetComparison().GetUnidentified())
+	for _, route := range d.GetComparison().GetRoutes() {
+		compareRows(traffic, quote(route.GetRoute()), route)
+	}
+	if len(traffic.rows) == 1 {
+		r.fact("Traffic", "no requests were recorded")
+	}
+	checks := &table{}
+	checks.add("Check", "Result", "Detail")
+	for _, a := range st.GetAnalysis() {
+		checks.add(quote(checkName(a)), Verdict(a.GetVerdict()), quote(a.GetDetail()))
+	}
+	r.tables = slices.DeleteFunc([]*table{traffic, checks}, func(t *table) bool { return len(t.rows) == 1 })
+	return r
+}
+
+func (r *report) fact(name, text string) {
+	if text != "" {
+		r.facts = append(r.facts, name+": "+text)
+	}
+}
+
+// totalsOf adds up the chart of a rollout, which every gate records.
+func totalsOf(d *donav1.RolloutDetail) *donav1.ComparedTraffic {
+	sum := func(variant func(*donav1.RolloutPoint) *donav1.VariantStats) *donav1.Cohort {
+		c := &donav1.Cohort{Symptoms: []*donav1.SymptomCount{{Symptom: "failure"}}}
+		for _, p := range d.GetPoints() {
+			if d.GetEndedUnixMs() == 0 || p.GetUnixMs() <= d.GetEndedUnixMs() {
+				c.Requests += variant(p).GetRequests()
+				c.Symptoms[0].Requests += variant(p).GetErrors()
+			}
+		}
+		return c
+	}
+	return &donav1.ComparedTraffic{Stable: sum((*donav1.RolloutPoint).GetStable), Canary: sum((*donav1.RolloutPoint).GetCanary)}
+}
+
+// compareRows adds a row for each measure that either variant has.
+func compareRows(t *table, label string, traffic *donav1.ComparedTraffic) {
+	stable, canary := traffic.GetStable(), traffic.GetCanary()
+	if stable.GetRequests()+canary.GetRequests() == 0 {
+		return
+	}
+	t.add(label, "requests", fmt.Sprint(stable.GetRequests()), fmt.Sprint(canary.GetRequests()))
+	sticky := stable.GetStickyClients()+canary.GetStickyClients() > 0
+	if sticky {
+		t.add("", "visitors", fmt.Sprint(stable.GetClients()), fmt.Sprint(canary.GetClients()))
+	}
+	if stable.GetP50Us()+canary.GetP50Us() > 0 {
+		t.add("", "latency p50 / p90", cohortLatency(stable), cohortLatency(canary))
+	}
+	listed := map[string]bool{}
+	for _, s := range slices.Concat(canary.GetSymptoms(), stable.GetSymptoms()) {
+		if name := s.GetSymptom(); !listed[name] {
+			listed[name] = true
+			t.add("", Clean(name), symptomShare(stable, name, sticky), symptomShare(canary, name, sticky))
+		}
+	}
+}
+
+func cohortLatency(c *donav1.Cohort) string {
+	if c.GetP50Us() == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f / %.1f ms", float64(c.GetP50Us())/1000, float64(c.GetP90Us())/1000)
+}
+
+func symptomShare(c *donav1.Cohort, symptom string, sticky bool) string {
+	for _, s := range c.GetSymptoms() {
+		if s.GetSymptom() != symptom || s.GetRequests() == 0 {
+			continue
+		}
+		text := fmt.Sprintf("%d (%.3g%%)", s.GetRequests(), 100*float64(s.GetRequests())/float64(c.GetRequests()))
+		if sticky && len(s.GetClients()) > 0 {
+			text += ", " + count(int(s.GetClients()[0]), "visitor")
+		}
+		return text
+	}
+	return "0"
+}

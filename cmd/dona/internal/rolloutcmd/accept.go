@@ -1,0 +1,102 @@
+package rolloutcmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+func acceptCommand(a *cliapp.App) *cobra.Command {
+	request := &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE}
+	cmd := &cobra.Command{
+		Use:   "accept SERVICE",
+		Short: "Accept a deliberate difference between a variant and stable",
+		Long: `Make the compare gate ignore a deliberate difference, such as a removed page,
+until the variant is promoted. Everything else is still compared.
+
+If the difference caused a rollback, this also lifts the quarantine, and a service
+with automatic rollouts queues the variant again. Start its instances again if
+they have exited.
+
+  dona rollout accept web --variant v2
+  dona rollout accept web --variant v3 --difference 'not-found:GET /cart'
+
+The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
+empty and slow. "dona rollout report" lists the routes.`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkNames(cmd, "variant"); err != nil {
+				return err
+			}
+			if err := limits.Text(request.Reason, limits.ReasonLen); err != nil {
+				return cliapp.Usagef("--reason %v", err)
+			}
+			request.Service = args[0]
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return accept(a, c, request) })
+		},
+	}
+	cmd.Flags().StringVar(&request.Variant, "variant", "", "the variant that differs (default: the latest rollout's canary)")
+	cmd.Flags().StringArrayVar(&request.Differences, "difference", nil, "`SYMPTOM[:ROUTE]` to accept; repeatable (default: the one that the rollout reports)")
+	cliapp.ReasonFlag(cmd, &request.Reason)
+	return cmd
+}
+
+// checkNames validates the flags that were given, so that an empty shell variable cannot
+// select the latest rollout.
+func checkNames(cmd *cobra.Command, flags ...string) error {
+	for _, name := range flags {
+		flag := cmd.Flags().Lookup(name)
+		if err := limits.Name(flag.Value.String()); err != nil && flag.Changed {
+			return cliapp.Usagef("--%s %v", name, err)
+		}
+	}
+	return nil
+}
+
+func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest) error {
+	st, err := cliapp.Call(c, "accept "+request.Service, c.Control.ControlRollout, request)
+	if err != nil && strings.Contains(err.Error(), "PROMOTE_ALL") { // an older host lists the actions that it knows
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s has no compare gate, which requires 0.4.0; to release the variant again, use dona rollout lift", c.Target)
+	} else if err != nil {
+		return err
+	}
+	return a.Print(st, func() []string {
+		variant, differences := cmp.Or(request.Variant, st.GetCanaryVariant()), strings.Join(request.Differences, ", ")
+		var next string
+		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
+			differences, next = cmp.Or(differences, v.GetRollout().GetDifference()), afterAccepting(v)
+			return true, nil
+		}); err != nil {
+			next = "cannot read its state: " + err.Error()
+		}
+		return []string{
+			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(differences, "the difference"), variant)),
+			render.Clean(next),
+		}
+	})
+}
+
+// afterAccepting explains what happens to a variant next.
+func afterAccepting(v *donav1.VariantStatus) string {
+	switch state, name := v.GetState(), v.GetVariant(); {
+	case state == donav1.VariantStatus_STATE_ROLLING_OUT:
+		return "its rollout continues, and everything else is still compared"
+	case state == donav1.VariantStatus_STATE_QUARANTINED:
+		return name + " is still quarantined; " + render.GoBack(v)
+	case state == donav1.VariantStatus_STATE_RETIRED:
+		return name + " is retired; " + render.GoBack(v)
+	case v.GetRollout().GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK:
+		return "this applies to the next rollout of " + name
+	case v.GetAutomatic():
+		return fmt.Sprintf("the quarantine is lifted and %s is queued again; start its instances again, then run: dona rollout watch %s --variant %[1]s", name, v.GetService())
+	default:
+		return "the quarantine is lifted; start the instances of " + name + " if they have exited, then repeat dona rollout start, or dona apply with --retry"
+	}
+}
