@@ -67,6 +67,10 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))
 }
 
+func (p Plan) acceptAdvice() string {
+	return fmt.Sprintf("if that is intended, run: dona rollout accept %s --variant %s", p.spec.GetService(), p.Canary)
+}
+
 // differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
 func differenceOf(r *statev1.Rollout) string {
 	i := planOf(r.GetSpec()).compareGate()

@@ -18,7 +18,7 @@ const (
 	// Each draw lasts for at least drawTime and drawRequests.
 	drawTime     = 10 * time.Second
 	drawRequests = 10
-	// maxDraws applies to a widespread fault or an empty cohort, and maxDoubtDraws otherwise.
+	// A rollout has at most maxDraws. The weakest concern causes none after maxDoubtDraws.
 	maxDraws      = 40
 	maxDoubtDraws = 8
 	// From manyClients on, waiting is enough.
@@ -44,7 +44,9 @@ func (d *Decision) redraw(e Evidence, now time.Time) {
 	if !a.Sticky || requests < drawRequests || now.Sub(fromMS(last.GetCheckedMs())).Abs() < drawTime {
 		return
 	}
-	n.draw = &statev1.CohortDraw{Number: last.GetNumber(), CheckedMs: toMS(now), Requests: a.Requests, Clients: a.Clients, Compared: a.Compared}
+	lacking := n.requestsLacking(a, e)
+	compared := n.Plan.Gate.needed() - lacking
+	n.draw = &statev1.CohortDraw{Number: last.GetNumber(), CheckedMs: toMS(now), Requests: a.Requests, Clients: a.Clients, Compared: compared}
 	if n.starvesStable() || e.fleet.stableDown || e.Endpoints == 0 || e.Traffic.sharedOutage() || last.GetNumber() >= maxDraws {
 		return
 	}
@@ -54,9 +56,9 @@ func (d *Decision) redraw(e Evidence, now time.Time) {
 	var reason string
 	switch {
 	case a.Concern == comparison.Widespread && (waits || sameClients),
-		a.Recurring && waits && sameClients && last.GetNumber() < maxDoubtDraws:
+		a.Recurring && waits && sameClients && (a.Concern == comparison.Likely || last.GetNumber() < maxDoubtDraws):
 		reason = gate.Detail
-	case waits && n.requestsLacking(a, e) > 0 && a.Compared == last.GetCompared() && last.GetCheckedMs() >= toMS(n.StepStarted):
+	case waits && lacking > 0 && compared == last.GetCompared() && last.GetCheckedMs() >= toMS(n.StepStarted):
 		reason = "all active clients were on the same variant"
 	default:
 		return

@@ -17,6 +17,8 @@ const (
 	wantedRequests  = 700
 	wantedClients   = 100
 	maxEvidenceWait = 10 * time.Minute
+	// A concern multiplies those amounts.
+	concernFactor = 3
 	// maxEarlyWait is how long a concern extends another step. After that, a larger share is
 	// the faster way to a verdict.
 	maxEarlyWait = time.Minute
@@ -92,7 +94,7 @@ func (s State) adjustComparison(c Check, e Evidence) Check {
 		c.pending, c.noData = true, false
 		return c.with(Missing, "not measured yet")
 	case c.Verdict == Breach:
-		return c.with(Breach, "%s; if that is intended, run: dona rollout accept %s --variant %s", c.Detail, s.Plan.spec.GetService(), s.Plan.Canary)
+		return c.with(Breach, "%s; %s", c.Detail, s.Plan.acceptAdvice())
 	case len(c.Result.Took.Evidence) == 0, c.Detail != c.Result.Took.Detail: // the plugin failed, or its result is stale
 		return c
 	}
@@ -122,14 +124,14 @@ func (s State) adjustComparison(c Check, e Evidence) Check {
 func (s State) awaitEvidence(c Check, a comparison.Assessment, e Evidence) Check {
 	lacking, expired := s.requestsLacking(a, e), s.Dwell >= s.Plan.evidenceWait()
 	switch {
-	case a.Concern == comparison.Widespread && expired:
-		return c.with(Missing, "too few clients to prove a difference: %s", c.Detail)
-	case !expired && (a.Concern >= comparison.Likely || a.Concern == comparison.Possible && s.Plan.defaultPace()):
+	case s.investigates(a):
 		return c.waitingFor("checking a possible difference: %s", c.Detail)
+	case a.Concern >= comparison.Likely:
+		return c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, s.Plan.acceptAdvice())
 	case lacking > 0 && a.Requests == 0 && e.Counts.Requests > 0:
 		return c.with(Missing, "no requests to compare: flags or failover chose the variant for all of them")
 	case lacking > 0 && a.Requests == 0:
-		return c.with(Missing, "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic to promote on health alone")
+		return c.with(Missing, "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic with gate: compare to promote on health alone")
 	case lacking > 0 && expired:
 		return c.with(Missing, "too little traffic: %s must serve %d more requests", s.Plan.Canary, lacking)
 	case !expired && s.wantsMoreEvidence(e) && evidenceGathered(a) < 1:
@@ -139,6 +141,18 @@ func (s State) awaitEvidence(c Check, a comparison.Assessment, e Evidence) Check
 		return c.waitingFor("no difference so far: %s must serve %d more requests", s.Plan.Canary, lacking)
 	}
 	return c.with(Pass, "%s", a.Coverage)
+}
+
+// investigates reports whether the evidence step still waits for a concern to be settled.
+func (s State) investigates(a comparison.Assessment) bool {
+	limit := s.Plan.evidenceWait()
+	if a.Compared < concernFactor*wantedRequests && s.Plan.defaultPace() {
+		limit *= concernFactor
+	}
+	if a.Concern == comparison.Possible {
+		return s.Dwell < limit && s.Plan.defaultPace() && evidenceGathered(a) < concernFactor
+	}
+	return s.Dwell < limit && a.Concern != comparison.NoConcern
 }
 
 // evidenceWait is how long the evidence step lasts before missing evidence holds it.

@@ -213,7 +213,7 @@ func checkNoTraffic(req *donav1.StartRolloutRequest) error {
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
 	case !decidesWithoutTraffic(req) && !hasCompareGate(req):
-		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; the compare gate can promote on health alone")
+		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; to promote on health alone, also set gate: compare")
 	}
 	return nil
 }

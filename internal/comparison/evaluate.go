@@ -85,7 +85,10 @@ func measure(c *donav1.Comparison) (a Assessment) {
 		a.Sticky = a.Sticky || t.GetCanary().GetStickyClients()+t.GetStable().GetStickyClients() > 0
 		var clients uint64
 		for _, p := range controlled(t) {
-			a.Compared += p.GetCanary().GetRequests() - find(p.GetCanary(), Failure).GetRequests()
+			// If the busy clients are all on the canary, most of its requests have no counterpart.
+			share := uint64(min(p.GetBasisPoints(), FullShare-1))
+			counterparts := 2 * p.GetStable().GetRequests() * max(1, share/(FullShare-share))
+			a.Compared += min(p.GetCanary().GetRequests()-find(p.GetCanary(), Failure).GetRequests(), counterparts)
 			clients += p.GetCanary().GetClients()
 		}
 		a.ComparedClients += min(clients, t.GetCanary().GetClients())

@@ -97,14 +97,23 @@ func average(periods []*donav1.ComparedPeriod, of func(*donav1.Cohort) float64) 
 }
 
 // rates returns the rate of a symptom on the canary, and the rate to compare it with. That
-// includes the worse symptoms that only stable has: a fix may turn a 500 into a 404.
+// includes the requests that the canary repairs, because a fix can turn a 500 into a 404, or
+// uncover the ordinary errors that stable's fault was hiding.
 func rates(periods []*donav1.ComparedPeriod, s Symptom) (canary, baseline float64) {
+	// repaired is how much rarer the symptoms before a limit are on the canary.
+	repaired := func(limit Symptom) float64 {
+		canary, stable := average(periods, func(c *donav1.Cohort) (sum float64) {
+			for symptom := range limit {
+				sum += meanRate(c, symptom)
+			}
+			return sum
+		})
+		return max(0, stable-canary)
+	}
+	allowance := repaired(min(s, NotFound+1))
+	if overall := repaired(None); overall > 0.5 {
+		allowance = max(allowance, overall)
+	}
 	canary, baseline = average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
-	canaryWorse, stableWorse := average(periods, func(c *donav1.Cohort) (sum float64) {
-		for worse := range s {
-			sum += meanRate(c, worse)
-		}
-		return sum
-	})
-	return canary, baseline + max(0, stableWorse-canaryWorse)
+	return canary, baseline + allowance
 }

@@ -23,7 +23,7 @@ const (
 // are many routes, and the recent traffic is tested again every minute.
 const (
 	serviceEvidence = 2_000
-	routeEvidence   = 20_000
+	routeEvidence   = 500 // added to that for each route
 	recentEvidence  = 1_000_000
 
 	// These fractions of that evidence raise a concern.
@@ -41,6 +41,7 @@ const (
 	// A proof requires this many affected clients and requests.
 	minAffected         = 3
 	minAffectedRequests = 5
+	minNeverNormal      = 15 // requests; fewer than a promotion requires
 
 	// Callers that report no clients may have a few heavy ones, so their calls get wide
 	// margins: this one for failures, and nearly all requests for other symptoms.
@@ -74,7 +75,26 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 			}
 		}
 	}
+	if f := neverNormal(c); f.concern > worst.concern {
+		return f
+	}
 	return worst
+}
+
+// neverNormal suspects a canary that has given the same unusual response to every request,
+// unlike stable. Its clients may get that response anyway, but nothing shows that it works.
+func neverNormal(c *donav1.Comparison) finding {
+	canary, stable := c.GetAll().GetCanary(), c.GetAll().GetStable()
+	normal := stable.GetRequests()
+	for _, count := range stable.GetSymptoms() {
+		normal -= count.GetRequests()
+	}
+	for s := NotFound; s < Slow && normal >= minAffected; s++ {
+		if n := find(canary, s).GetRequests(); n >= minNeverNormal && n == canary.GetRequests() && !Covers(c.GetAccepted(), s.String()) {
+			return finding{traffic: c.GetAll(), symptom: s, concern: Widespread}
+		}
+	}
+	return finding{}
 }
 
 func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding {
@@ -85,7 +105,7 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding
 	if s == Slow && !c.GetCold() {
 		periods = slices.DeleteFunc(periods, (*donav1.ComparedPeriod).GetCold)
 	}
-	margin, required := symptoms[s].partMargin, float64(routeEvidence)
+	margin, required := symptoms[s].partMargin, float64(serviceEvidence+routeEvidence*len(c.GetRoutes()))
 	switch t {
 	case c.GetAll():
 		margin, required = symptoms[s].margin, serviceEvidence

@@ -25,7 +25,7 @@ const (
 const (
 	// The canary is cold until it has served for coldTime and has had coldRequests.
 	coldTime     = time.Minute
-	coldRequests = 10
+	coldRequests = 5
 
 	// The recent traffic starts again when it spans recentTime and has recentRequests.
 	recentTime     = time.Minute
