@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -72,7 +73,8 @@ func proxyJob() ([]row, string, error) {
 	admin := donav1.NewControlPlaneClient(s.conn)
 	if err := s.until("the rollout to start", func() error {
 		_, err := admin.StartRollout(context.Background(), &donav1.StartRolloutRequest{
-			Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600, MaxErrorPercent: 5, MinRequests: 20,
+			Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600,
+			MaxErrorPercent: comparison.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparison.Query()},
 		})
 		return err
 	}); err != nil {

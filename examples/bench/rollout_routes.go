@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -25,7 +26,11 @@ import (
 // routeRates has the requests per second of 16 declared routes, 100 in all.
 var routeRates = []int{2, 2, 2, 2, 3, 3, 3, 4, 4, 5, 5, 7, 9, 12, 15, 22}
 
-const backgroundErrors = 0.01
+const (
+	backgroundErrors = 0.01
+	simulatedSeconds = 3600 // a rollout that takes longer is undecided
+	simulationSeed   = 1
+)
 
 // routeScenario sets the first route's error rates. The others fail at backgroundErrors.
 type routeScenario struct {
@@ -35,7 +40,7 @@ type routeScenario struct {
 	goal           string
 }
 
-func routeTable() (string, error) {
+func rolloutJob() ([]row, string, error) {
 	var b strings.Builder
 	b.WriteString("| route with 2% of the traffic | rollouts | rolled back | goal | undecided | seconds to the verdict |\n" + strings.Repeat("|---", 6) + "|\n")
 	for _, s := range []routeScenario{
@@ -47,7 +52,7 @@ func routeTable() (string, error) {
 		for i := range s.runs {
 			end, seconds, err := s.run(rand.New(rand.NewPCG(simulationSeed, i)))
 			if err != nil {
-				return "", err
+				return nil, "", err
 			}
 			ends[end]++
 			times = append(times, seconds)
@@ -55,9 +60,17 @@ func routeTable() (string, error) {
 		fmt.Fprintf(&b, "| %s | %d | %d (%.2f%%) | %s | %d | %s |\n", s.name, s.runs, ends[rollout.RolledBack],
 			100*float64(ends[rollout.RolledBack])/float64(s.runs), s.goal, ends[rollout.Holding], medianAndTail(times))
 	}
-	b.WriteString("\nThese rollouts run on the controller and an in-memory store, with the same steps, the sequential gate, a limit of 5%, " +
+	b.WriteString("\nThese rollouts run on the controller and an in-memory store, with the default steps, the sequential gate, a limit of 5%, " +
 		"100 requests/s and 16 declared routes. Other calls fail at 1% on both variants.\n")
-	return b.String(), nil
+	return nil, b.String(), nil
+}
+
+func medianAndTail(values []int) string {
+	if len(values) == 0 {
+		return "none"
+	}
+	slices.Sort(values)
+	return fmt.Sprintf("%d / %d", values[len(values)/2], values[len(values)*99/100])
 }
 
 // sequentialAnalyzer is the sequential plugin without its process.

@@ -97,23 +97,24 @@ func average(periods []*donav1.ComparedPeriod, of func(*donav1.Cohort) float64) 
 }
 
 // rates returns the rate of a symptom on the canary, and the rate to compare it with. That
-// includes the requests that the canary repairs, because a fix can turn a 500 into a 404, or
-// uncover the ordinary errors that stable's fault was hiding.
+// includes the errors that the canary repairs: a fix can turn a 500 into a 404, and a rejected
+// login into a redirect.
 func rates(periods []*donav1.ComparedPeriod, s Symptom) (canary, baseline float64) {
-	// repaired is how much rarer the symptoms before a limit are on the canary.
-	repaired := func(limit Symptom) float64 {
-		canary, stable := average(periods, func(c *donav1.Cohort) (sum float64) {
-			for symptom := range limit {
-				sum += meanRate(c, symptom)
-			}
-			return sum
-		})
-		return max(0, stable-canary)
-	}
-	allowance := repaired(min(s, NotFound+1))
-	if overall := repaired(None); overall > 0.5 {
-		allowance = max(allowance, overall)
+	worse := min(s, NotFound+1)
+	if s == Redirect {
+		worse = Redirect
 	}
 	canary, baseline = average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
-	return canary, baseline + allowance
+	return canary, baseline + repaired(periods, worse)
+}
+
+// repaired is how much rarer the symptoms before a limit are on the canary.
+func repaired(periods []*donav1.ComparedPeriod, limit Symptom) float64 {
+	canary, stable := average(periods, func(c *donav1.Cohort) (sum float64) {
+		for s := range limit {
+			sum += meanRate(c, s)
+		}
+		return sum
+	})
+	return max(0, stable-canary)
 }

@@ -3,6 +3,7 @@ package comparison
 import (
 	"math"
 	"slices"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -68,6 +69,10 @@ func controlled(t *donav1.ComparedTraffic) []*donav1.ComparedPeriod {
 
 // worstFinding tests every symptom in every part of the traffic.
 func worstFinding(c *donav1.Comparison) (worst finding) {
+	// A stable variant that is broken for most clients hides the ordinary errors of the service.
+	if all := controlled(c.GetAll()); repaired(all, Slow) > 0.5 && c.GetAll().GetCanary().GetClients() >= minAffected {
+		return examine(c, c.GetAll(), Failure)
+	}
 	for _, t := range append([]*donav1.ComparedTraffic{c.GetAll(), c.GetRecent(), c.GetUnidentified()}, c.GetRoutes()...) {
 		for s := range None {
 			if f := examine(c, t, s); f.concern > worst.concern || f.concern == worst.concern && f.evidence > worst.evidence {
@@ -75,10 +80,22 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 			}
 		}
 	}
-	if f := neverNormal(c); f.concern > worst.concern {
-		return f
+	for _, f := range []finding{neverNormal(c), slowOverall(c)} {
+		if f.concern > worst.concern {
+			worst = f
+		}
 	}
 	return worst
+}
+
+// slowOverall suspects a canary with a much higher median. With few clients, the variants may
+// not have served the same routes yet.
+func slowOverall(c *donav1.Comparison) finding {
+	all := c.GetAll()
+	if c.GetCold() || Covers(c.GetAccepted(), Slow.String()) || !isSlow(duration(all.GetCanary().GetP50Us()), time.Duration(all.GetStable().GetP50Us())*time.Microsecond) {
+		return finding{}
+	}
+	return finding{traffic: all, symptom: Slow, concern: Possible}
 }
 
 // neverNormal suspects a canary that has given the same unusual response to every request,
