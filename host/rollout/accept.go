@@ -99,7 +99,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	switch {
 	case variant == "", req.GetVariant() == "" && phase == Promoted:
 		return precondition("variant", "is required, because service %s has no release in progress or rolled back", service)
-	case phase.Live() && !hasCompareGate(r.GetSpec()):
+	case phase.Live() && !comparison.Selected(r.GetSpec()):
 		return precondition("variant", "is %s, whose rollout does not use the compare gate", limits.Quote(variant))
 	case phase.Live() && r.GetDeferred() != 0:
 		return precondition("variant", "is %s, whose rollback is deferred: try again when it has completed", limits.Quote(variant))

@@ -203,7 +203,7 @@ func (s State) promotionReason(e Evidence) (reason string, unverified bool) {
 // timeToPromotion extrapolates the traffic so far. It is 0 if there is no estimate.
 func (s State) timeToPromotion(e Evidence) time.Duration {
 	a, evidenceStep := s.assessment(e), s.Plan.evidenceStep()
-	if s.Phase != Progressing || a.Requests == 0 || len(s.stepsStarted) == 0 {
+	if s.Phase != Progressing || a.Requests == 0 || len(s.stepsStarted) == 0 || e.Traffic.sharedOutage() {
 		return 0
 	}
 	// How long the canary takes, in the evidence step, to get n more of something.

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -11,10 +10,6 @@ import (
 )
 
 func comparisonKey(service, id string) string { return "comparison/" + service + "/" + id }
-
-func hasCompareGate(spec *donav1.StartRolloutRequest) bool {
-	return slices.ContainsFunc(spec.GetAnalysis(), comparison.IsGate)
-}
 
 // loadRecorder returns a rollout's comparison. A missing or corrupt one starts again.
 func loadRecorder(tx store.ReadTx, service string, r *statev1.Rollout) (comparison.Recorder, error) {
@@ -42,7 +37,7 @@ func (p Plan) limitedSymptoms() (symptoms []string) {
 
 // loadComparison returns nil for a rollout with another gate.
 func (c *Controller) loadComparison(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.Comparison, error) {
-	if !hasCompareGate(r.GetSpec()) {
+	if !comparison.Selected(r.GetSpec()) {
 		return nil, nil
 	}
 	recorder, err := loadRecorder(tx, service, r)
@@ -69,7 +64,7 @@ func (c *Controller) finishComparison(tx store.Tx, service string, r *statev1.Ro
 // addToComparison records the calls of a running rollout that can be compared.
 func addToComparison(tx store.Tx, service string, r *statev1.Rollout, counts *statev1.StepCounts, calls []*donav1.CallOutcome, wall time.Time) error {
 	s, err := stateOf(r)
-	if err != nil || !hasCompareGate(r.GetSpec()) {
+	if err != nil || !comparison.Selected(r.GetSpec()) {
 		return err
 	}
 	statuses := classifierOf(r.GetSpec())

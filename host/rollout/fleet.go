@@ -26,13 +26,14 @@ type fleetReader interface {
 
 // fleet is the availability of both variants. The zero value is healthy.
 type fleet struct {
-	stableDown   bool
-	stableBroken bool     // it failed after a rollback and has not recovered, and the canary serves
-	lostRegions  []string // stable has left them since the start, and the canary serves them
-	crashes      uint32
-	disconnected int       // canary endpoints that may still turn out to have crashed
-	drained      time.Time // the canary's last graceful departure, unless it crashed later
-	lastCrash    string    // the latest known cause, such as an exit status
+	stableDown    bool
+	stableCrashed bool     // during the rollout
+	stableBroken  bool     // it failed after a rollback and has not recovered, and the canary serves
+	lostRegions   []string // stable has left them since the start, and the canary serves them
+	crashes       uint32
+	disconnected  int       // canary endpoints that may still turn out to have crashed
+	drained       time.Time // the canary's last graceful departure, unless it crashed later
+	lastCrash     string    // the latest known cause, such as an exit status
 
 	stableEndpoints int    // eligible ones
 	starting        int    // canary endpoints whose health check has not passed yet
@@ -80,7 +81,7 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 	}
 	// A canary that crashes before its first step gets no excuse unless compare_stable is set.
 	excuse := p.compares() || p.excusesSharedFaults() && len(r.GetStepsStartedMs()) > 0
-	f.countCrashes(log, p, excuse, cmp.Or(r.GetCrashesSinceMs(), r.GetCreatedMs()), tx.Now(), goneBeats*c.o.Heartbeat)
+	f.countCrashes(log, p, excuse, r.GetCreatedMs(), cmp.Or(r.GetCrashesSinceMs(), r.GetCreatedMs()), tx.Now(), goneBeats*c.o.Heartbeat)
 	for _, e := range log.GetStarting() {
 		if e.GetVariant() == p.Canary {
 			f.starting, f.startupCause = f.starting+1, line(e.GetDetail())
@@ -112,10 +113,11 @@ func (c *Controller) addresses(tx store.ReadTx, service, variant string) (addres
 
 // countCrashes counts the canary's crashes since a time. A lost connection counts
 // once the same process has failed to return within grace.
-func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, excuseShared bool, sinceMS int64, now time.Time, grace time.Duration) {
+func (f *fleet) countCrashes(log *statev1.Crashes, p Plan, excuseShared bool, createdMS, sinceMS int64, now time.Time, grace time.Duration) {
 	f.drained = fromMS(log.GetCanaryDrainedMs())
 	var incident time.Time
 	for _, crash := range log.GetCrashes() {
+		f.stableCrashed = f.stableCrashed || crash.GetVariant() == p.Stable && crash.GetAtMs() >= createdMS
 		if crash.GetVariant() != p.Canary || crash.GetAtMs() < sinceMS {
 			continue
 		}

@@ -95,7 +95,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
-		draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
+		crashesSince: fromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
 		capacity: capacityWait{elapsed: millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
 	}
 	switch {
@@ -126,7 +126,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
 	r.CapacityWaitMs, r.CapacitySeen = uint64(n.capacity.elapsed.Milliseconds()), uint32(n.capacity.seen)
 	r.CapacityWaived, r.ReadyForTests = n.capacity.expired, n.readyForTests
-	r.Draw, r.FullShareFailures = n.draw, n.fullShareFailures
+	r.Draw, r.FullShareFailures, r.CrashesSinceMs = n.draw, n.fullShareFailures, toMS(n.crashesSince)
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil

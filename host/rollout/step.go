@@ -41,7 +41,7 @@ type State struct {
 
 	// See statev1.Rollout for the meaning of these fields.
 	unmeasured, stalled        time.Duration
-	timeUp                     time.Time
+	timeUp, crashesSince       time.Time
 	awaitingApproval, approved bool
 	controlSplit, keepSplit    bool
 	interrupted, reinstated    bool
@@ -154,11 +154,7 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		if e.fleet.stableDown && s.Plan.excusesSharedFaults() {
 			n.Gone = 0 // a shared outage
 		}
-		if e.fleet.crashes > s.crashes {
-			n.timeUp = time.Time{}
-			n.unmeasured = n.Dwell // the canary must survive a whole step
-		}
-		n.crashes = e.fleet.crashes
+		n.noteCrashes(e.fleet, now)
 		if !d.breached(e) && !d.obtainBaseline(now) && s.Phase != Paused {
 			if d.progress(s, e, served, now); d.Event == None {
 				d.redraw(e, now)
@@ -250,6 +246,18 @@ func (d *Decision) obtainBaseline(now time.Time) bool {
 		n.fullShareFailures = 0 // other checks are decided at 50%
 	}
 	return true
+}
+
+// noteCrashes restarts the step's timer after a crash, because the canary must survive a whole
+// step. With the compare gate, crashes are forgotten while an outage keeps stable down too.
+func (s *State) noteCrashes(f fleet, now time.Time) {
+	shared := s.Plan.compareGate() >= 0 && f.stableDown && f.stableCrashed && (f.crashes > s.crashes || f.disconnected > 0)
+	if shared || f.crashes > s.crashes {
+		s.timeUp, s.unmeasured = time.Time{}, s.Dwell
+	}
+	if s.crashes = f.crashes; shared {
+		s.crashes, s.crashesSince = 0, now
+	}
 }
 
 func (s *State) countGone(present bool, served time.Duration, now time.Time) {

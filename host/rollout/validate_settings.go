@@ -212,7 +212,7 @@ func checkNoTraffic(req *donav1.StartRolloutRequest) error {
 	case !req.GetNoTraffic():
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
-	case !decidesWithoutTraffic(req) && !hasCompareGate(req):
+	case !decidesWithoutTraffic(req) && !comparison.Selected(req):
 		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; to promote on health alone, also set gate: compare")
 	}
 	return nil

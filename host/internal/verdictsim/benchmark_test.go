@@ -34,15 +34,15 @@ var rows = []struct {
 	divisor int
 }{
 	{"10 rps", scenario{rate: 10}, 1},
-	{"10 rps", scenario{rate: 10, gate: "sequential"}, 10},
-	{"10 rps", scenario{rate: 10, gate: "threshold"}, 10},
-	{"10 rps", scenario{rate: 10, gate: fixedGate}, 10},
-	{"10 rps, not sticky", scenario{rate: 10, notSticky: true}, 5},
+	{"10 rps", scenario{rate: 10, gate: "sequential"}, 20},
+	{"10 rps", scenario{rate: 10, gate: "threshold"}, 20},
+	{"10 rps", scenario{rate: 10, gate: fixedGate}, 20},
+	{"10 rps, not sticky", scenario{rate: 10, notSticky: true}, 10},
 	{"1000 rps", scenario{rate: 1000}, 20},
-	{"1 rps", scenario{rate: 1}, 10},
-	{"0.1 rps", scenario{rate: 0.1}, 4},
-	{"1 rps, 8 clients", scenario{rate: 1, clients: 8}, 4},
-	{"0.1 rps, 8 clients", scenario{rate: 0.1, clients: 8}, 4},
+	{"1 rps", scenario{rate: 1}, 20},
+	{"0.1 rps", scenario{rate: 0.1}, 5},
+	{"1 rps, 8 clients", scenario{rate: 1, clients: 8}, 5},
+	{"0.1 rps, 8 clients", scenario{rate: 0.1, clients: 8}, 5},
 }
 
 // tally summarizes the rollouts of one row.
@@ -111,7 +111,7 @@ func TestBenchmark(t *testing.T) {
 		for _, row := range rows {
 			c, y := row.scenario, &tally{runs: map[string]int{}, rolledBack: map[string]int{}}
 			if c.trace = trace; c.gate == "" {
-				c.gate = comparison.Provider
+				c.gate = comparison.Gate
 			}
 			for _, c.release = range releases {
 				for run := range uint64(max(1, *runs/row.divisor)) {

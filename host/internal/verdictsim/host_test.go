@@ -36,7 +36,7 @@ func defaultRollout(gate string) *donav1.StartRolloutRequest {
 	r := limits.DefaultTemplate()
 	r.Service, r.StableVariant, r.CanaryVariant = web, stable, canary
 	switch gate {
-	case comparison.Provider:
+	case comparison.Gate:
 		r.MaxErrorPercent, r.MinRequests, r.Analysis = comparison.NoErrorLimit, comparison.NoStepMinimum, []*donav1.AnalysisQuery{comparison.Query()}
 	case fixedGate:
 		r.MaxErrorPercent, r.MinRequests, r.StepSeconds = 100, 1, 60
@@ -112,11 +112,8 @@ func newHost(t *testing.T, edit func(*donav1.CallOutcome)) *host {
 			return nil
 		}})
 	h.reports = service.NewReports(h.plane, h.rollouts, time.Now, nil)
-	for _, variant := range []string{stable, canary} {
-		must(t, h.store.Update(t.Context(), store.Soft, func(tx store.Tx) error {
-			return h.plane.Registered(tx, &statev1.Lease{Scope: web, Id: variant}, nil, &donav1.EndpointHeartbeat{EndpointId: variant, Address: variant + ":80", Variant: variant, Region: "eu"})
-		}))
-	}
+	h.setHealthy(stable, true)
+	h.setHealthy(canary, true)
 	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 	donav1.RegisterControlPlaneServer(server, h)
 	var running sync.WaitGroup
@@ -128,6 +125,14 @@ func newHost(t *testing.T, edit func(*donav1.CallOutcome)) *host {
 		must(t, h.store.Close())
 	})
 	return h
+}
+
+// setHealthy registers or updates a variant's endpoint.
+func (h *host) setHealthy(variant string, healthy bool) {
+	beat := &donav1.EndpointHeartbeat{EndpointId: variant, Address: variant + ":80", Variant: variant, Region: "eu", Draining: !healthy, Failed: !healthy}
+	must(h.t, h.store.Update(h.t.Context(), store.Soft, func(tx store.Tx) error {
+		return h.plane.Registered(tx, &statev1.Lease{Scope: web, Id: variant}, nil, beat)
+	}))
 }
 
 func (h *host) dial(ctx context.Context, _ string) (net.Conn, error) {

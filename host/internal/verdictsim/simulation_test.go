@@ -80,7 +80,7 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 }
 
 func (s *simulation) start() {
-	spec := defaultRollout(cmp.Or(s.gate, comparison.Provider))
+	spec := defaultRollout(cmp.Or(s.gate, comparison.Gate))
 	if s.settings != nil {
 		s.settings(spec)
 	}

@@ -130,6 +130,26 @@ func TestSharedOutageHolds(t *testing.T) {
 	}
 }
 
+func TestHealthChecksFail(t *testing.T) {
+	for _, shared := range []bool{true, false} {
+		scenario{}.run(t, func(_ *testing.T, s *simulation) {
+			s.replay(10 * time.Second)
+			s.setHealthy(stable, !shared)
+			for range 3 {
+				s.replay(20 * time.Second)
+				s.setHealthy(canary, false)
+				s.replay(5 * time.Second)
+				s.setHealthy(canary, true)
+			}
+			if s.setHealthy(stable, true); shared {
+				s.expect(time.Hour, promoted, "no worse than v1")
+			} else {
+				s.expect(0, rolledBack, "^crashes of v2")
+			}
+		})
+	}
+}
+
 func TestFaultOnlyUnderFullLoad(t *testing.T) {
 	scenario{}.run(t, func(_ *testing.T, s *simulation) {
 		s.release.respond = onCanary(func(x *exchange) { x.failIf(s.latest().NextPercent == 100 && x.dice < 0.5) })
