@@ -1,6 +1,7 @@
 package main
 
 import (
+	"flag"
 	"fmt"
 	"net"
 	"os/exec"
@@ -22,9 +23,15 @@ type proxySetup struct {
 	cert    string // path of the listener's certificate, whose key is at cert+".key"; empty = plaintext
 }
 
+var earlierDona = flag.String("dona", "", "proxy: compare with this dona program, such as an earlier release, instead of the other proxies")
+
 func (s proxySetup) contenders() []*contender {
+	ours := &contender{name: "dona proxy", start: func(address string) (int, func(), error) { return s.dona("dona", s.dir+"/dona", address) }}
+	if *earlierDona != "" {
+		return []*contender{ours, {name: "the other dona proxy", start: func(address string) (int, func(), error) { return s.dona("other", *earlierDona, address) }}}
+	}
 	return []*contender{
-		{name: "dona proxy", start: s.dona},
+		ours,
 		{name: nginxPeer, start: s.nginx},
 		{name: haproxyPeer, start: s.haproxy},
 		{name: caddyPeer, start: s.caddy},
@@ -44,12 +51,12 @@ func (s proxySetup) ifTLS(config string) string {
 	return config
 }
 
-func (s proxySetup) dona(address string) (int, func(), error) {
+func (s proxySetup) dona(name, program, address string) (int, func(), error) {
 	args := []string{"proxy", "--host", s.host, "--listen", address, "--service", "web", "--metrics-listen", "127.0.0.1:0"}
 	if s.cert != "" {
 		args = append(args, "--tls-cert", s.cert, "--tls-key", s.cert+".key")
 	}
-	return s.program("dona", s.dir+"/dona", args...)
+	return s.program(name, program, args...)
 }
 
 func (s proxySetup) nginx(address string) (int, func(), error) {
