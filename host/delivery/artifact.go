@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/processes"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -195,7 +196,11 @@ func (c *Controller) CreateRelease(ctx context.Context, actor string, req *donav
 			Service: service, ArtifactId: req.GetArtifactId(), Variant: req.GetVariant(), Config: req.GetConfig(),
 			Id: releaseID(service, n), Number: n, CreatedUnix: tx.Now().Unix(),
 		}
-		if err := store.Save(tx, releaseKey(service, n), &statev1.ReleaseState{Release: release}); err != nil {
+		instances, err := c.o.Plane.Instances(tx, service, release.Variant)
+		if err != nil {
+			return err
+		}
+		if err := store.Save(tx, releaseKey(service, n), &statev1.ReleaseState{Release: release, Older: processes.Record(instances, tx.Now())}); err != nil {
 			return err
 		}
 		if err := tx.IndexPut(releaseIndex(service), strconv.FormatUint(n, 10), n); err != nil {

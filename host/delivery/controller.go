@@ -358,10 +358,15 @@ func (c *Controller) switchTraffic(tx store.Tx, d *statev1.DeploymentState, spli
 	if len(split) == 1 {
 		return "", c.o.Plane.PutWeights(tx, d.GetService(), weights(split), "")
 	}
-	return c.o.Rollouts.Switch(tx, c.actor(), &donav1.StartRolloutRequest{
+	rolloutID, err = c.o.Rollouts.Switch(tx, c.actor(), &donav1.StartRolloutRequest{
 		Service: d.GetService(), CanaryVariant: d.GetVariant(), StableVariant: split[1].Variant,
 		StandbySeconds: d.GetSpec().StandbySeconds, MinCapacityPercent: d.GetSpec().MinCapacityPercent,
 	}, fmt.Sprintf("%s deployment of %s", strategyName(d.GetSpec().GetStrategy()), d.GetSpec().GetReleaseId()))
+	if err == nil && d.GetSpec().GetStrategy() == donav1.StartDeploymentRequest_STRATEGY_RECREATE && d.GetSpec().StandbySeconds == nil {
+		// Operators choose recreate when the previous version must not serve again by itself.
+		err = c.o.Plane.PutWeights(tx, d.GetService(), []*donav1.VariantWeight{{Variant: d.GetVariant(), Weight: 100}, {Variant: split[1].Variant}}, rolloutID)
+	}
+	return rolloutID, err
 }
 
 // commit saves the record and, if the deployment has ended, updates the list of live

@@ -1,13 +1,16 @@
 package delivery
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/processes"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -120,27 +123,14 @@ func (c *Controller) otherReleaseEndpoints(tx store.ReadTx, d *statev1.Deploymen
 			if e.GetReleaseId() != d.GetSpec().GetReleaseId() {
 				n++
 			}
-		case isLeftover(d.GetLeftovers(), e):
+		case processes.Contains(d.GetLeftovers(), e):
 			n++
 		}
 	}
 	return n, err
 }
 
-// isLeftover prefers the instance ID, which stays the same when a process reconnects and
-// changes when it restarts.
-func isLeftover(l *statev1.Leftovers, e *statev1.EndpointState) bool {
-	if l == nil {
-		return false
-	}
-	if e.GetInstanceId() == 0 {
-		return e.GetRegisteredMs() <= l.GetRegisteredByMs()
-	}
-	_, found := slices.BinarySearch(l.GetInstanceIds(), e.GetInstanceId())
-	return found
-}
-
-// leftovers identifies the current endpoints of the release's variant if its last deployment
+// leftovers identifies the outdated endpoints of the release's variant if its last deployment
 // was of a different build. Otherwise the endpoints are assumed to run this release.
 func (c *Controller) leftovers(tx store.ReadTx, release *donav1.Release) (*statev1.Leftovers, error) {
 	history, err := loadDeployments(tx, release.GetService())
@@ -155,12 +145,16 @@ func (c *Controller) leftovers(tx store.ReadTx, release *donav1.Release) (*state
 		return history[i].GetLeftovers(), err // a retry waits for the same endpoints to go
 	}
 	instances, err := c.o.Plane.Instances(tx, release.GetService(), release.GetVariant())
-	l := &statev1.Leftovers{RegisteredByMs: tx.Now().UnixMilli()}
-	for _, e := range instances {
-		l.InstanceIds = append(l.InstanceIds, e.GetInstanceId())
+	var record statev1.ReleaseState
+	_, loadErr := store.Load(tx, releaseKey(release.GetService(), release.GetNumber()), &record)
+	// A host up to 0.3.0 recorded only the second in which it created the release.
+	createdMS := cmp.Or(record.Older.GetRegisteredByMs(), release.GetCreatedUnix()*1000+999)
+	if createdMS <= history[i].GetCreatedMs() {
+		return processes.Record(instances, tx.Now()), cmp.Or(err, loadErr)
 	}
-	slices.Sort(l.InstanceIds)
-	return l, err
+	// The release is the variant's next one, so the processes that started after it run it.
+	older := slices.DeleteFunc(instances, func(e *statev1.EndpointState) bool { return e.GetRegisteredMs() > createdMS })
+	return cmp.Or(record.Older, processes.Record(older, time.UnixMilli(createdMS))), cmp.Or(err, loadErr)
 }
 
 // sameBuild reports whether the release with that ID has the same artifact and configuration

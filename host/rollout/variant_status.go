@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/host/internal/processes"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -105,7 +106,34 @@ func (c *Controller) Standbys(tx store.ReadTx, service string) ([]string, error)
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(l.present, func(variant string) bool { return l.eligible[variant] == 0 || !l.onStandby(variant) }), nil
+	var standbys []string
+	for _, variant := range l.present {
+		if l.eligible[variant] == 0 || !l.onStandby(variant) {
+			continue
+		}
+		instances, err := c.variants.Instances(tx, service, variant)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(instances, l.mayBeAnotherBuild) {
+			standbys = append(standbys, variant)
+		}
+	}
+	return standbys, nil
+}
+
+// mayBeAnotherBuild reports whether a standby's endpoint has started since the variant was replaced.
+func (l *lineup) mayBeAnotherBuild(e *statev1.EndpointState) bool {
+	served := l.record(e.Endpoint.Variant).GetServed()
+	replacedMS := cmp.Or(served.GetRegisteredByMs(), l.rollout.GetEndedMs(), l.rollout.GetCreatedMs())
+	// If dona register does not run the application, it sees a restart only as a failed health check.
+	restarted := slices.ContainsFunc(l.crashes.GetCrashes(), func(c *statev1.Crash) bool {
+		return c.EndpointId == e.Endpoint.Id && c.AtMs > replacedMS && !e.Failed
+	})
+	if served == nil { // replaced by a host up to 0.3.0
+		return restarted || e.RegisteredMs > replacedMS
+	}
+	return restarted || !processes.Contains(served, e)
 }
 
 // VariantStatus describes a variant. An unknown service or variant is not an error.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/processes"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -109,10 +110,19 @@ func (h history) serve(variants []string) {
 // automatic or has standby_seconds, its end schedules the retirement of the variant that lost.
 func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout) error {
 	spec, phase := r.GetSpec(), phaseOf(r.GetState())
+	var served *statev1.Leftovers
+	if c.variants != nil && (phase == Promoted || phase == Superseded) {
+		instances, err := c.variants.Instances(tx, spec.GetService(), spec.GetStableVariant())
+		if err != nil {
+			return err
+		}
+		served = processes.Record(instances, tx.Now())
+	}
 	return c.editVariants(tx, spec.GetService(), func(h history) {
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
 		stable.Outcome, canary.Outcome, canary.RolloutId = promoted, outcomeOfPhase[phase], r.GetId()
+		stable.Served = served
 		if !spec.GetAuto() && spec.StandbySeconds == nil {
 			return
 		}
