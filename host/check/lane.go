@@ -49,6 +49,9 @@ func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p pla
 	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP, Protocol: r.Protocol}
 	s.Counts = (o.Result == success || o.Result == failure) && o.IssuedMs >= t.GetHealth().GetIssuedMs()
 	s.Good = o.Result == success
+	if s.Counts {
+		s.Run.AuthFailed = r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
+	}
 	s.Reason = reason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})
 	var err error
 	if s.Word, err = b.word(tx, margins, g, t, s); err != nil {

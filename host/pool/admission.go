@@ -67,6 +67,13 @@ func (a admission) reduce(r check.Rules, p health.Proxy, s health.Seen) health.P
 	return p
 }
 
+// passedOwnChecks reports whether a new proxy has passed the checks of its upstream, and at least one.
+// BasicGood is no evidence, because a failed TARGET check resets it.
+func passedOwnChecks(c poolconfig.Check, h *statev1.ProxyHealth) bool {
+	basic, egress := h.Unadmitted && !h.NoHandshake, h.EgressGood > 0
+	return (basic || egress) && (basic || !c.Basic) && (egress || c.EgressURL == "")
+}
+
 // waivesBasic reports whether a proxy is in use on the strength of its TARGET checks alone.
 func (a admission) waivesBasic(h *statev1.ProxyHealth) bool {
 	return h.NoHandshake && !h.Unadmitted && len(a.targets) > 0

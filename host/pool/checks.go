@@ -294,6 +294,9 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 	}
 	rules := have.admissionOf(u)
 	after := rules.reduce(o.Rules, before, seen)
+	if o.Counts {
+		after.Health.AuthFailed = o.Run.GetAuthFailed()
+	}
 	effect := check.Effect{Wait: health.Wait(o.Rules, after, level, o.Run)}
 	waived := rules.waivesBasic(after.Health)
 	switch {

@@ -257,7 +257,36 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 			}
 		}
 		if last {
-			return nil
+			break
+		}
+	}
+	return x.searchUnadmitted(tx, u, until, out)
+}
+
+// searchUnadmitted extracts new proxies that lack only a routing's URL check, which does not
+// apply to an extraction by upstream.
+func (x *extraction) searchUnadmitted(tx store.Tx, u *poolconfig.Upstream, until int64, out *statev1.Extraction) error {
+	have, err := x.inForce(tx)
+	if err != nil || len(out.Proxies) == int(x.req.Count) || x.req.Routing != "" || !have.admissionOf(u).gated {
+		return err
+	}
+	entries, err := tx.Scan(proxiesIndex(u.Name), uint64(until), store.MaxScore, 0)
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(entries, batch) {
+		proxies, err := loadProxies(tx, some)
+		for _, s := range proxies {
+			if s.State != ownership.New || !hasLabels(u.Labels, s.Labels, x.req.Labels) || len(out.Proxies) == int(x.req.Count) {
+				continue
+			}
+			h := new(statev1.ProxyHealth)
+			if err = cmp.Or(err, loadSoft(tx, healthKey(s.Id), h)); err == nil && passedOwnChecks(u.Check, h) {
+				err = x.give(tx, u, s, until, out)
+			}
+		}
+		if err != nil || len(out.Proxies) == int(x.req.Count) {
+			return err
 		}
 	}
 	return nil
@@ -277,6 +306,9 @@ func (x *extraction) give(tx store.Tx, u *poolconfig.Upstream, s *statev1.ProxyS
 		return nil
 	}
 	old := clone(s)
+	if s.State == ownership.New { // from searchUnadmitted
+		s.State = ownership.Available
+	}
 	if !ownership.Extract(s, x.id, until) {
 		return nil
 	}

@@ -227,6 +227,7 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 	if err := loadSoft(tx, healthKey(s.Id), h); err != nil {
 		return nil, err
 	}
+	out.AuthFailed = h.AuthFailed
 	if h.CheckedMs > 0 {
 		out.LastCheckedAt = timestamppb.New(time.UnixMilli(h.CheckedMs))
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/host/pool/internal/notes"
+	"github.com/dodona-project/dodona/host/pool/secret"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -133,6 +135,7 @@ func (r *Reader) flush() {
 		if e.row != nil && r.columns[e.row.shape].areNotes(e.row) {
 			e, err = e.row.address, nil
 			e.Line, e.Protocol, e.layout = p.Line, cmp.Or(e.Protocol, p.Protocol), e.layout+" and ignored notes"
+			r.keepLogin(&e, p.row.cells)
 		}
 		if err == nil {
 			err = r.admit(e)
@@ -148,6 +151,25 @@ func (r *Reader) flush() {
 		r.Entries = append(r.Entries, e)
 	}
 	r.pending = nil
+}
+
+// keepLogin remembers notes that could be a login, in case the proxy demands one.
+func (r *Reader) keepLogin(e *Entry, cells []string) {
+	if len(cells) == 1 {
+		cells = strings.SplitN(cells[0], ":", 2)
+	}
+	if !r.o.Inline || !e.Credential.IsZero() || len(cells) != 2 || cells[1] == "" {
+		return
+	}
+	if login, err := secret.NewCredential(cells[0], cells[1]); err == nil {
+		address := identity{protocol: e.Protocol, host: e.Host, port: e.Port}
+		e.logins = cmp.Or(r.logins[address], new([]secret.Credential))
+		r.logins[address], *e.logins = e.logins, append(*e.logins, login)
+	}
+}
+
+func init() {
+	notes.Logins = func(entry any) []secret.Credential { return *cmp.Or(entry.(Entry).logins, new([]secret.Credential)) }
 }
 
 // Layout describes how the accepted proxies were read, such as "host:port:user:pass" or

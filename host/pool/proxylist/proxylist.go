@@ -36,7 +36,8 @@ type Entry struct {
 
 	Expires time.Time // zero if the list specifies none
 
-	labels *map[string]string // a pointer keeps Entry comparable
+	labels *map[string]string   // a pointer keeps Entry comparable
+	logins *[]secret.Credential // see notes.Logins; may be nil
 
 	// Set only inside a Reader.
 	layout string

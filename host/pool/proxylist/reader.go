@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/pool/secret"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -36,6 +37,7 @@ type Reader struct {
 	position int // of the current line or item
 	full     bool
 	first    map[identity]int
+	logins   map[identity]*[]secret.Credential // by address: the notes that could be logins
 	pages    map[[sha256.Size]byte]bool
 }
 
@@ -60,6 +62,7 @@ func NewReader(o Options) (r *Reader, err error) {
 	}
 	r = &Reader{o: o, isJSON: o.JSON || o.Items != "", first: map[identity]int{}, pages: map[[sha256.Size]byte]bool{}}
 	r.columns, r.layouts = map[shape]*columns{}, map[string]int{}
+	r.logins = map[identity]*[]secret.Credential{}
 	if o.Template != "" {
 		if r.template, err = parseTemplate(o.Template); err != nil {
 			return nil, fmt.Errorf("template %w", err)

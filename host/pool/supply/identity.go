@@ -19,10 +19,8 @@ func (s *Supplier) proxyIDs(ctx context.Context, u *poolconfig.Upstream, entries
 	lines := map[string]int{}
 	var refs []string
 	for i, e := range entries {
-		if c := e.Credential; !c.IsZero() && !s.o.Key.IsZero() {
-			protocol := protocolOf(u, e).String()
-			ids[i] = s.o.Key.ProxyID(u.Name, protocol, e.Host, e.Port, c.Username())
-			withPassword[i] = s.o.Key.ProxyID(u.Name, protocol, e.Host, e.Port, c.Username()+"\n"+c.Password())
+		if !e.Credential.IsZero() && !s.o.Key.IsZero() {
+			ids[i], withPassword[i] = s.possibleIDs(u, e)
 			lines[ids[i]]++
 			refs = append(refs, pool.InlineRef(u.Name, ids[i]), pool.InlineRef(u.Name, withPassword[i]))
 		}
@@ -44,4 +42,10 @@ func (s *Supplier) proxyIDs(ctx context.Context, u *poolconfig.Upstream, entries
 		}
 	}
 	return ids, nil
+}
+
+func (s *Supplier) possibleIDs(u *poolconfig.Upstream, e proxylist.Entry) (id, withPassword string) {
+	protocol, c := protocolOf(u, e).String(), e.Credential
+	return s.o.Key.ProxyID(u.Name, protocol, e.Host, e.Port, c.Username()),
+		s.o.Key.ProxyID(u.Name, protocol, e.Host, e.Port, c.Username()+"\n"+c.Password())
 }

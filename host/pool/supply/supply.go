@@ -65,8 +65,9 @@ type Supplier struct {
 	listed map[string]time.Time
 	failed map[string]bool // upstreams whose list the pool has not taken
 
-	synced   map[string][]string // by upstream: the proxy IDs that it was last pruned to
-	rejected map[string][]string // by upstream: the rejected lines last logged
+	synced   map[string][]string      // by upstream: the proxy IDs that it was last pruned to
+	rejected map[string][]string      // by upstream: the rejected lines last logged
+	recheck  map[string]time.Duration // by upstream: how long after listed to choose logins again; 0 = never
 }
 
 // held is a credential and which version of its reference it is.
@@ -89,6 +90,7 @@ func New(p Pool, o Options) *Supplier {
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, full: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
 	s.synced, s.rejected = map[string][]string{}, map[string][]string{}
+	s.recheck = map[string]time.Duration{}
 	o.Sources.Secrets = o.Resolver
 	o.Sources.Report = func(st source.Status) {
 		if st.Problem != "" {
@@ -226,6 +228,7 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 	for _, m := range []map[string][]string{s.synced, s.rejected} {
 		maps.DeleteFunc(m, func(name string, _ []string) bool { return !upstreams[name] })
 	}
+	maps.DeleteFunc(s.recheck, func(name string, _ time.Duration) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.failed, func(name string, _ bool) bool { return !upstreams[name] })
 }
 
@@ -346,10 +349,11 @@ func (s *Supplier) take(ctx context.Context, upstream string) {
 	}
 	s.mu.Unlock()
 	s.logRejected(upstream, list)
-	ids, err := s.proxyIDs(ctx, u, list.Entries)
+	entries, pending, loginErr := s.chooseLogins(ctx, u, list.Entries)
+	ids, err := s.proxyIDs(ctx, u, entries)
 	done := false
-	if err == nil {
-		if listed, found := s.entries(u, list.Entries, ids); s.settle(ctx, found) {
+	if err = cmp.Or(loginErr, err); err == nil {
+		if listed, found := s.entries(u, entries, ids); s.settle(ctx, found) {
 			_, _, err = s.pool.List(ctx, upstream, listed, 0, nil)
 			if err == nil || refusal.Is(err, refusal.Exhausted) { // pruning makes space for the retry
 				err = cmp.Or(err, s.prune(ctx, u, listed))
@@ -368,6 +372,12 @@ func (s *Supplier) take(ctx context.Context, upstream string) {
 		delete(s.wrong, upstream)
 	}
 	s.failed[upstream] = !done
+	// Listing renews the proxies, so it must stop once their source has become unreadable.
+	if age := time.Since(list.Read); pending && age < u.TTL/3 {
+		s.recheck[upstream] = max(s.o.Every, age)
+	} else {
+		delete(s.recheck, upstream)
+	}
 	if done {
 		s.listed[upstream] = time.Now()
 		maps.DeleteFunc(s.held, func(_ string, h held) bool { // of proxies that the list had too long ago
@@ -418,6 +428,7 @@ func (s *Supplier) listAgain(ctx context.Context) {
 	if c != nil {
 		for _, u := range c.Upstreams {
 			again := u.Source.Type == poolconfig.Static && !s.listed[u.Name].IsZero() && time.Since(s.listed[u.Name]) >= u.TTL/3
+			again = again || s.recheck[u.Name] > 0 && time.Since(s.listed[u.Name]) >= s.recheck[u.Name]
 			if u.Enabled && (s.failed[u.Name] || again) {
 				due = append(due, u.Name)
 			}
