@@ -42,6 +42,7 @@ type IngressConfig struct {
 	// HTTP2 sends all requests except protocol upgrades over HTTP/2.
 	HTTP2 bool
 	// Rewrite modifies the outbound request after X-Forwarded-* and Via have been set.
+	// Delete Via here if an endpoint is nginx, which otherwise does not compress responses.
 	Rewrite func(*httputil.ProxyRequest)
 	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
 	Timeout time.Duration

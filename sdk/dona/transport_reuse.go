@@ -9,6 +9,7 @@ import (
 	"net/http/httptrace"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,6 +22,9 @@ const (
 	trialInterval = 10 * time.Second // between the trials of one endpoint
 	trialValidity = 3 * trialInterval
 	briefIdle     = trialDuration / 2
+
+	yieldDelay  = 100 * time.Millisecond // before idle connections are closed for a waiting request
+	maxYielding = 4                      // with more requests waiting, the endpoint is assumed to serve them concurrently
 )
 
 var trialWait = trialDuration // tests extend it
@@ -33,12 +37,23 @@ var trialWait = trialDuration // tests extend it
 // has passed a trial: it left one connection open for trialDuration. From then on these
 // requests share connections that have been idle for less than briefIdle.
 type reusePolicy struct {
-	pooled, brief, single http.RoundTripper
-	newPool               func(idleTimeout time.Duration) http.RoundTripper
+	single      http.RoundTripper
+	idleTimeout time.Duration
+	newPool     func(idleTimeout time.Duration) http.RoundTripper
 
 	mu        sync.Mutex
-	trials    map[string]*reuseTrial // by address
+	endpoints map[string]*endpointPools // by address
 	nextSweep time.Time
+}
+
+// endpointPools are the reusable connections to one endpoint.
+type endpointPools struct {
+	pooled, brief http.RoundTripper
+	waiting       atomic.Int32 // requests without a response yet
+
+	// Guarded by reusePolicy.mu.
+	trial *reuseTrial
+	used  time.Time
 }
 
 type reuseTrial struct{ next, passedUntil time.Time }
@@ -48,22 +63,27 @@ func newReusePolicy(idleTimeout time.Duration, newPool func(time.Duration) http.
 	if idleTimeout == 0 {
 		return newPool(0)
 	}
-	return &reusePolicy{
-		pooled: newPool(idleTimeout), brief: newPool(min(idleTimeout, briefIdle)), single: newPool(0),
-		newPool: newPool, trials: map[string]*reuseTrial{},
-	}
+	return &reusePolicy{single: newPool(0), idleTimeout: idleTimeout, newPool: newPool, endpoints: map[string]*endpointPools{}}
 }
 
 func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err error) {
-	if safeMethod(req.Method) && !hasBody(req) {
-		return p.pooled.RoundTrip(req)
+	replayable := safeMethod(req.Method) && !hasBody(req)
+	e, due, passed := p.state(req.URL.Host, replayable)
+	mayBeBlocked := e.waiting.Add(1) <= maxYielding
+	defer e.waiting.Add(-1)
+	if mayBeBlocked && !replayable {
+		defer yield(e.pooled)()
 	}
-	due, passed := p.state(req.URL.Host)
+	if mayBeBlocked && passed && (replayable || due != nil) {
+		defer yield(e.brief)()
+	}
 	switch {
+	case replayable:
+		return e.pooled.RoundTrip(req)
 	case due != nil:
 		resp, err = p.tryOut(req, due)
 	case passed:
-		resp, err = p.brief.RoundTrip(req)
+		resp, err = e.brief.RoundTrip(req)
 	default:
 		return p.single.RoundTrip(req)
 	}
@@ -71,7 +91,7 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if body, _ := req.Body.(*upload); req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err) {
-			delete(p.trials, req.URL.Host) // another server may have taken the address
+			e.trial = &reuseTrial{} // another server may have taken the address
 		} else if due != nil {
 			due.next = due.next.Add(-trialInterval) // the caller failed, so the trial is still due
 		}
@@ -79,24 +99,43 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 	return resp, err
 }
 
-// state returns the endpoint's trial if the caller must run it, and whether it has passed one.
-func (p *reusePolicy) state(address string) (due *reuseTrial, passed bool) {
+// yield closes a pool's idle connections, at growing intervals, until stop is called. At a server
+// that takes one connection at a time, they would block a request on any other connection.
+func yield(pool http.RoundTripper) (stop func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(yieldDelay, func() {
+		for delay := yieldDelay; ; delay += delay / 4 {
+			closeIdle(pool)
+			select {
+			case <-done:
+				return
+			case <-time.After(delay):
+			}
+		}
+	})
+	return func() {
+		timer.Stop()
+		close(done)
+	}
+}
+
+// state returns an endpoint's pools, its trial if the caller must run it, and whether it has passed one.
+func (p *reusePolicy) state(address string, replayable bool) (e *endpointPools, due *reuseTrial, passed bool) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now.After(p.nextSweep) {
 		p.nextSweep = now.Add(trialValidity)
-		maps.DeleteFunc(p.trials, func(_ string, t *reuseTrial) bool { return now.Sub(t.next) > trialValidity })
+		maps.DeleteFunc(p.endpoints, func(_ string, e *endpointPools) bool { return now.Sub(e.used) > max(trialValidity, p.idleTimeout) })
 	}
-	t := p.trials[address]
-	if t == nil {
-		t = &reuseTrial{}
-		p.trials[address] = t
+	if e = p.endpoints[address]; e == nil {
+		e = &endpointPools{pooled: p.newPool(p.idleTimeout), brief: p.newPool(min(p.idleTimeout, briefIdle)), trial: &reuseTrial{}}
+		p.endpoints[address] = e
 	}
-	if now.After(t.next) {
-		due, t.next = t, now.Add(trialInterval)
+	if e.used = now; !replayable && now.After(e.trial.next) {
+		due, e.trial.next = e.trial, now.Add(trialInterval)
 	}
-	return due, now.Before(t.passedUntil)
+	return e, due, now.Before(e.trial.passedUntil)
 }
 
 // tryOut sends a request on a connection that nothing else will use, and later checks whether
@@ -127,8 +166,13 @@ func stillOpen(conn net.Conn) bool {
 }
 
 func (p *reusePolicy) CloseIdleConnections() {
-	closeIdle(p.pooled)
-	closeIdle(p.brief)
+	p.mu.Lock()
+	all := maps.Clone(p.endpoints)
+	p.mu.Unlock()
+	for _, e := range all {
+		closeIdle(e.pooled)
+		closeIdle(e.brief)
+	}
 }
 
 func closeIdle(transport http.RoundTripper) {

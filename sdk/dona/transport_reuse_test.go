@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
 	"net/url"
 	"os"
@@ -14,6 +15,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/net/netutil"
 )
 
 // simulatedEndpoint closes each connection after keepAlive, and records the idle timeout of the
@@ -164,6 +167,31 @@ func TestAttemptContext(t *testing.T) {
 		}
 		if ctx.OnCancel(func() { calls++ }); calls != 2 {
 			t.Error("a function that is set after cancellation was not called")
+		}
+	}
+}
+
+// In either direction, the idle connection of one pool must not block the requests of the other.
+func TestServerThatTakesOneConnection(t *testing.T) {
+	s := httptest.NewUnstartedServer(http.NotFoundHandler())
+	s.Listener = netutil.LimitListener(s.Listener, 1)
+	s.Start()
+	defer s.Close()
+	// No idle timeout ends a wait here.
+	policy := newReusePolicy(time.Hour, func(idle time.Duration) http.RoundTripper { return direct(min(idle, 1) * time.Hour) })
+	client := &http.Client{Transport: policy, Timeout: time.Minute}
+	for _, method := range strings.Fields("GET POST GET POST GET") {
+		req, err := http.NewRequestWithContext(t.Context(), method, s.URL, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = io.Copy(io.Discard, resp.Body)
+		if err := errors.Join(err, resp.Body.Close()); err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -2,11 +2,12 @@ package endpoint
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/socket"
@@ -50,7 +51,7 @@ func dial(ctx context.Context, address string) (*conn, error) {
 	adopted, ok := socket.Adopt(tcp).(*socket.Conn)
 	if !ok {
 		_ = tcp.Close()
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot register the socket; check the open file limit")}
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("cannot register the socket; check the open file limit: %w", syscall.EMFILE)}
 	}
 	return &conn{Conn: adopted, address: address, abort: func() { _ = adopted.Close() }}, nil
 }

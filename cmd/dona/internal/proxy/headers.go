@@ -16,6 +16,13 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 	p.Out.URL.RawQuery = p.In.URL.RawQuery
 	in, out := p.In.Header, p.Out.Header
 	delete(out, "Proxy") // CGI applications would see it as HTTP_PROXY
+	if s.config.NoVia {  // the ingress has appended this proxy to a single line
+		if end := strings.LastIndexByte(out.Get("Via"), ','); end >= 0 {
+			out["Via"][0] = out["Via"][0][:end]
+		} else {
+			delete(out, "Via")
+		}
+	}
 	trusted := s.trusts(p.In)
 	for name := range out {
 		switch name {

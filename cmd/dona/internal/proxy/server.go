@@ -41,6 +41,7 @@ type Config struct {
 	Targeting      Targeting
 	TrustedProxies []netip.Prefix // peers whose forwarding headers are kept
 	Certificate    *Certificate   // nil = plaintext
+	NoVia          bool           // do not add this proxy to the Via header
 
 	MaxConnections  int           // required
 	ClientTimeout   time.Duration // required; for each read of a request body and each write

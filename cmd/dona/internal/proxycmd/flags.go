@@ -60,6 +60,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
 	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
+	fs.BoolVar(&c.NoVia, "no-via", false, "do not add a Via header to requests; recommended, because it stops nginx from compressing responses")
 	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant; use it for websites")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")

@@ -35,7 +35,7 @@ func Command(a *cliapp.App) *cobra.Command {
 rollouts, flags and residency rules, and reports each outcome for canary analysis.
 Without --service, the ingress rules select the service by host and path.
 
-  dona proxy --listen 127.0.0.1:8080 --service web --sticky
+  dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via
   dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge
 
 The proxy keeps serving while no host is reachable. On SIGINT or SIGTERM it finishes

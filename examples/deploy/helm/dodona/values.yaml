@@ -88,6 +88,8 @@ controller:
 proxy:
   enabled: false
   replicas: 2
+  # Recommended, because nginx does not compress the response to a request with a Via header:
+  #   args: [--no-via]
   # The service name in its identity, for sharing rules.
   caller: dona-proxy
   service: {type: ClusterIP, annotations: {}}
