@@ -36,7 +36,7 @@ func (b *bucketing) includes(e *evaluation, limit uint32) match.Verdict {
 // hash, and WrongType if the attribute cannot be hashed.
 func (b *bucketing) position(e *evaluation) (position uint32, v match.Verdict) {
 	if b.attribute == "" {
-		if b.unleash {
+		if e.hasUnit() && b.unleash {
 			return b.positionOf(e.req.Unit)
 		}
 		return e.unit.Bucket(b.salt) * b.size / bucket.Buckets, verdictOf(e.req.Unit != "")

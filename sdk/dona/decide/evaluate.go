@@ -6,6 +6,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
+	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
 )
 
 // ErrNoFlag says that the snapshot has no flag of that name.
@@ -35,7 +36,11 @@ func (p *Program) EvaluateFlag(key string, req *Request) (res FlagResult, err er
 
 func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explaining bool) error {
 	res.Index, res.Endpoint = -1, -1
-	unit, err := bucket.Parse(req.Unit)
+	unknown := req.Unit == unit.Unknown
+	if unknown {
+		req.Unit = "" // also for the caller, which then records no exposure
+	}
+	parsed, err := bucket.Parse(req.Unit)
 	if err != nil {
 		return err
 	}
@@ -44,7 +49,7 @@ func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explai
 		return ErrNoFlag
 	}
 	res.Index = i
-	e := evaluation{req: req, unit: unit, explaining: explaining}
+	e := evaluation{req: req, unit: parsed, explaining: explaining}
 	switch f := &p.flags[i]; {
 	case f.off == offBroken:
 		res.Reason, res.Why, res.Broken = donav1.Reason_REASON_ERROR, f.why, true
@@ -54,6 +59,9 @@ func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explai
 		res.Reason = donav1.Reason_REASON_DISABLED
 	default:
 		p.evaluateRouting(f, &e, res)
+	}
+	if unknown && e.missedUnit {
+		return bucket.ErrUnit
 	}
 	res.TypeErrors = e.typeErrors
 	p.recordUse(&p.flags[i], &e, 0)

@@ -67,6 +67,7 @@ type evaluation struct {
 	unit       bucket.Unit
 	typeErrors uint16
 	explaining bool
+	missedUnit bool   // a rule or percentage required the unit, and the request has none
 	unusable   string // the attribute of the last type error
 
 	// skipped is what the rules that type errors skipped would have selected: an outcome, or
@@ -79,6 +80,11 @@ const (
 	skippedNone    = -2
 	skippedSeveral = -3
 )
+
+func (e *evaluation) hasUnit() bool {
+	e.missedUnit = e.req.Unit == ""
+	return !e.missedUnit
+}
 
 func (e *evaluation) typeError(attribute string) {
 	e.unusable = attribute
@@ -127,7 +133,7 @@ func (p *Program) selectOutcome(f *flag, e *evaluation) hit {
 			e.skip(r.shares[0].outcome)
 		}
 	}
-	if f.limit >= bucket.Buckets || f.limit > 0 && e.req.Unit != "" && e.unit.Bucket(f.key) < f.limit {
+	if f.limit >= bucket.Buckets || f.limit > 0 && e.hasUnit() && e.unit.Bucket(f.key) < f.limit {
 		return x.hit(KindFlagRollout, -1, x.rollout)
 	}
 	return hit{}
@@ -163,7 +169,7 @@ func (p *Program) test(c *condition, e *evaluation) (v match.Verdict) {
 			v = c.matcher.Time(time.Now())
 		}
 	case subjectUnit:
-		if e.req.Unit != "" {
+		if e.hasUnit() {
 			v = c.matcher.Literal(e.req.Unit)
 		}
 	case subjectCohort:

@@ -19,7 +19,7 @@
 //
 // The error codes are FLAG_NOT_FOUND, TYPE_MISMATCH, PROVIDER_NOT_READY and:
 //
-//	INVALID_CONTEXT  the targeting key is invalid or not a string; see dona.ErrUnit
+//	INVALID_CONTEXT  the targeting key is invalid (see dona.ErrUnit), or is not a string and the result depends on it
 //	PROVIDER_FATAL   the service name is invalid, or the client is closed
 //	PARSE_ERROR      this client cannot evaluate the flag's definition
 //	GENERAL          the variant cannot serve or is not in Config.Values, or ctx is done
@@ -37,6 +37,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
@@ -114,7 +115,8 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 		out.Reason, out.ResolutionError = of.ErrorReason, err
 		return out
 	}
-	e, err := p.service.Flag(ctx, flag, p.config.Request(c))
+	req := p.config.Request(c)
+	e, err := p.service.Flag(ctx, flag, req)
 	switch {
 	case errors.Is(err, dona.ErrNoFlag):
 		return fail(of.NewFlagNotFoundResolutionError(err.Error()))
@@ -122,6 +124,8 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 		return fail(of.NewProviderNotReadyResolutionError(err.Error()))
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fail(of.NewGeneralResolutionError(err.Error()))
+	case errors.Is(err, dona.ErrUnit) && req.Unit == unit.Unknown:
+		return fail(of.NewInvalidContextResolutionError("flag " + flag + " depends on the targeting key, which must be a string"))
 	case errors.Is(err, dona.ErrUnit):
 		return fail(of.NewInvalidContextResolutionError("the targeting key must be a valid string: " + err.Error()))
 	case err != nil: // no other try helps
@@ -163,10 +167,6 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 	return out
 }
 
-// invalidUnit replaces a targeting key that is not a string. Treating the request as anonymous
-// would let it pass a rule that excludes its key.
-const invalidUnit = "\x00"
-
 // request is the default of Config.Request.
 func request(c of.FlattenedContext) dona.Request {
 	var req dona.Request
@@ -175,7 +175,7 @@ func request(c of.FlattenedContext) dona.Request {
 			if key := reflect.ValueOf(v); key.Kind() == reflect.String {
 				req.Unit = key.String()
 			} else if v != nil {
-				req.Unit = invalidUnit
+				req.Unit = unit.Unknown
 			}
 			continue
 		}

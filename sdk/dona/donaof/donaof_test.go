@@ -47,7 +47,8 @@ func TestReasonsAndErrors(t *testing.T) {
 	}{
 		{"a rule", "by-rule", of.FlattenedContext{"plan": "gold"}, "10", of.TargetingMatchReason, ""},
 		{"a list", "by-rule", of.FlattenedContext{"plan": []string{"tin", "gold"}}, "10", of.TargetingMatchReason, ""},
-		{"a numeric unit", "ten", of.FlattenedContext{of.TargetingKey: 42}, "mine", of.ErrorReason, "INVALID_CONTEXT"},
+		{"a numeric unit that is not used", "ten", of.FlattenedContext{of.TargetingKey: 42}, "10", of.StaticReason, ""},
+		{"a numeric unit", "half", of.FlattenedContext{of.TargetingKey: 42}, "mine", of.ErrorReason, "INVALID_CONTEXT"},
 		{"no rule", "by-rule", of.FlattenedContext{"plan": "tin"}, "v1", of.DefaultReason, ""},
 		{"in the cohort", "half", of.FlattenedContext{of.TargetingKey: in}, "v1", of.SplitReason, ""},
 		{"not in the cohort", "half", of.FlattenedContext{of.TargetingKey: out}, "mine", of.DefaultReason, ""},
