@@ -193,7 +193,7 @@ func TestCommands(t *testing.T) {
 		{"echo 0.5", "PASS", "PASS 0.5", "SUCCESS"},
 		{"echo 'OK - slow |time=2.5s;;;0 size=1B'", "PASS 0 exit code 0: OK - slow <nil>", "BREACH 2.5", "SUCCESS"},
 		{"echo 0; exit 1", "BREACH", "BREACH", "FAILURE"},
-		{`printf 'bad \377\033'; head -c 300000 /dev/zero; exit 2`, "BREACH", "MISSING", "FAILURE"},
+		{`printf 'bad \377\033'; head -c 300000 /dev/zero; exit 2`, "BREACH", "BREACH", "FAILURE"},
 		{"echo 0; exit 3", "MISSING", "MISSING", "INCONCLUSIVE"},
 		{"exit 7", "MISSING", "MISSING", "FAILURE"},
 		{"no-such-program", "MISSING 0 exit code 127", "MISSING", "INCONCLUSIVE"},

@@ -43,6 +43,7 @@ func TestAnalysisCommands(t *testing.T) {
 		{traceback, true, nil, "MISSING exit code 1: URLError: refused"},
 		{"echo connecting; " + traceback, true, nil, "MISSING exit code 1: URLError: refused"},
 		{"echo 7; " + traceback, true, nil, "BREACH"},
+		{"echo HTTP CRITICAL; echo deprecated >&2; exit 2", true, nil, "BREACH"},
 		{traceback, false, nil, "BREACH exit code 1: URLError: refused"},
 		{`echo "$1,$DONA_CHECK_CANARY_ADDRESSES,$DONA_CHECK_FROM,$DONA_CHECK_STEP_SECONDS"`, false, nil, "PASS exit code 0: 127.0.0.1:3,127.0.0.1:1 [::1]:2,1000,60"},
 		{"true", false, loopback4, "MISSING endpoint [::1]:2 is outside the networks"},

@@ -118,11 +118,13 @@ func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, 
 		text = m[1]
 	}
 	value, err := strconv.ParseFloat(text, 64)
+	// A Nagios plugin reports on stdout. A script that crashes may have logged there, but ends on stderr.
+	reported := text != "" && result.LastError() == "" || strings.Contains(result.Stdout, "CRITICAL")
 	bounded, failed := !q.GetNoMaxValue() || q.GetHasMinValue(), code == command.Warning || code == command.Critical
 	switch {
-	case failed && (!bounded || err == nil):
+	case failed && (!bounded || err == nil || reported):
 		r.Verdict = donav1.Verdict_VERDICT_BREACH
-	case code != command.OK: // with a bound and no number, the measurement failed and not the canary
+	case code != command.OK: // with a bound and no result, the measurement failed and not the canary
 		r.Verdict, r.BackendError = donav1.Verdict_VERDICT_MISSING, code != command.Unknown
 		if cause := result.LastError(); cause != "" {
 			r.Detail = fmt.Sprintf("exit code %d: %s", result.Code, cause)
