@@ -74,6 +74,7 @@ func (s *Service) saveReport(ctx context.Context, member string, report *donav1.
 type member struct {
 	name    string
 	silence string // why its report is not evidence; empty if it is
+	gone    bool   // its heartbeats have stopped
 	report  *donav1.PluginReport
 }
 
@@ -99,7 +100,7 @@ func (s *Service) members(tx store.ReadTx) ([]member, error) {
 		m := member{name: name, report: new(donav1.PluginReport)}
 		switch d := silent[name]; {
 		case d > checkerSilence || d > hostSilence && strings.HasPrefix(name, hostPrefix):
-			m.silence = "it is not responding"
+			m.silence, m.gone = "it is not responding", true
 		case !reported[name]:
 			m.silence = "it does not report its plugins; it may run an older version"
 		}
@@ -135,7 +136,7 @@ func states(members []member, kind string, pick selector) (list []*donav1.Plugin
 		case !runs(m.name, kind):
 			continue
 		case m.silence != "":
-			state = &donav1.PluginMember{State: stateUnconfirmed, Detail: m.silence}
+			state = &donav1.PluginMember{State: stateUnconfirmed, Detail: m.silence, Gone: m.gone}
 		case state == nil:
 			state = &donav1.PluginMember{State: statePending}
 		}

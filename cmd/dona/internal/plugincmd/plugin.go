@@ -90,7 +90,7 @@ func reloadCommand(a *cliapp.App) *cobra.Command {
 		Short: "Reload the plugin settings and restart a plugin without dropping calls",
 		Long: `Reload a plugin on every host and, for a probe, every checker. Hosts read their plugin
 settings and secrets again; invalid ones change nothing. The command reports each
-member, and fails unless all of them confirm.
+member, and fails unless all of them confirm. A member that is down only causes a warning.
 
 Start a new plugin process and switch to it once it passes its startup checks. No
 calls are dropped. If the new process fails, the old one keeps serving. Interrupting
@@ -114,7 +114,11 @@ this command does not cancel the reload. The default --timeout is one minute.` +
 				} else if strings.Contains(c.Target, ",") {
 					a.Warnf("only one host was reloaded: it has no running peers, or is older than this CLI")
 				}
-				return cmp.Or(a.Print(st, func() []string { return lines }), requireAll(a, operation+":", st.GetMembers()))
+				running := slices.DeleteFunc(slices.Clone(st.GetMembers()), (*donav1.PluginMember).GetGone)
+				if down := len(st.GetMembers()) - len(running); down > 0 {
+					a.Warnf("%d of %d members are not responding and were not reloaded", down, len(st.GetMembers()))
+				}
+				return cmp.Or(a.Print(st, func() []string { return lines }), requireAll(a, operation+":", running))
 			})
 		},
 	}
