@@ -118,6 +118,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		var state statev1.EndpointState
 		err := parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
+		into.starting = starting(&state)
 		return true, err
 	}
 	key := func(id string) string { return endpointKey(service, id) }
@@ -128,8 +129,8 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		return fmt.Errorf("service: endpoints of %s: %w", service, err)
 	}
 	s.endpoints = s.stored
-	if ejected := func(e *item[*donav1.Endpoint]) bool { return e.ejected }; slices.ContainsFunc(s.stored, ejected) {
-		s.endpoints = slices.DeleteFunc(slices.Clone(s.stored), ejected)
+	if unlisted := func(e *item[*donav1.Endpoint]) bool { return e.ejected || e.starting }; slices.ContainsFunc(s.stored, unlisted) {
+		s.endpoints = slices.DeleteFunc(slices.Clone(s.stored), unlisted)
 	}
 	s.Config.Endpoints = messages(s.endpoints)
 	return nil

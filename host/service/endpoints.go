@@ -200,7 +200,7 @@ func endpointChange(from, to *statev1.EndpointState) change {
 // unseen reports whether no snapshot shows a difference between two states of an
 // endpoint.
 func unseen(a, b *statev1.EndpointState) bool {
-	return a.Out == b.Out && lastResortCause(a) == lastResortCause(b) && (a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint))
+	return a.Out == b.Out && starting(a) == starting(b) && lastResortCause(a) == lastResortCause(b) && (a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint))
 }
 
 // live reports whether an endpoint may be picked: it is there, does not drain, and

@@ -19,8 +19,9 @@ type item[M proto.Message] struct {
 	state *statev1.FlagState // flags only; its Rule is message
 
 	// Endpoints only.
-	ejected bool                            // by a probe, so it is not listed
-	cause   donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
+	ejected  bool                            // by a probe, so it is not listed
+	starting bool                            // not healthy yet, so it is not listed either
+	cause    donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
 }
 
 // itemReader updates a sorted list of endpoints or flags from the store.

@@ -150,6 +150,11 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 		}
 		reply.Warnings = append(reply.Warnings, fmt.Sprintf("the %s of %s is waiting: %s", action, v.Variant, v.Blocker))
 	}
+	for _, e := range s.stored {
+		if e.starting {
+			reply.StartingEndpoints = append(reply.StartingEndpoints, e.message)
+		}
+	}
 	var err error
 	reply.DormantVariants, err = p.dormantVariants(tx, s)
 	return cmp.Or(historyErr, err)

@@ -38,7 +38,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 		section([]string{"deployment " + strings.TrimPrefix(DeploymentLine(c.GetService(), d[0]), Clean(c.GetService())+" ")})
 	}
 	section(s.variants(reply))
-	section(s.endpoints(c.GetEndpoints()))
+	section(s.endpoints(slices.Concat(c.GetEndpoints(), reply.GetStartingEndpoints())))
 	section(s.lastResort(c.GetLastResort().GetEndpoints()))
 	section(s.health(reply.GetChecks()))
 	section(s.Flags(c.GetFlags(), reply.GetExposures()))
@@ -249,7 +249,11 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		out = append(out, line("fallback", "last-resort routing is off"))
 	}
 	if p.GetHoldNewVariants() {
-		out = append(out, line("variants", "new variants get no traffic until a rollout, weight or flag selects them"))
+		text := "new variants get no traffic until a rollout, weight or flag selects them"
+		if !p.GetLastResortDisabled() {
+			text += ", except as a last resort"
+		}
+		out = append(out, line("variants", text))
 	}
 	return append(out, line("probe", orDefault(p.GetProbe(), "none")+config(p.GetProbeConfig())))
 }

@@ -8,8 +8,8 @@ import { useParam } from "../router";
 type Row = Endpoint & { health?: EndpointHealth };
 
 /** Joins endpoints with their health, failing ones first. Ejected ones are not in the snapshot. */
-function endpointRows({ config, checks }: StatusReply) {
-  const rows = new Map<string | undefined, Row>(config?.endpoints?.map((e) => [e.id, e]));
+function endpointRows({ config, checks, starting_endpoints: starting = [] }: StatusReply) {
+  const rows = new Map<string | undefined, Row>([...(config?.endpoints ?? []), ...starting].map((e) => [e.id, e]));
   for (const health of checks?.endpoints ?? []) {
     const { endpoint_id: id, address, variant, region } = health;
     rows.set(id, { id, address, variant, region, ...rows.get(id), health });
