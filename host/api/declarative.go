@@ -37,7 +37,7 @@ func (s *declarativeServer) Diff(ctx context.Context, req *donav1.ApplyRequest) 
 }
 
 func (s *declarativeServer) Export(ctx context.Context, req *donav1.ExportRequest) (*donav1.ExportReply, error) {
-	return s.applier.Export(ctx, req.Service)
+	return s.applier.Export(ctx, s.permissions(ctx), req)
 }
 
 func (s *declarativeServer) permissions(ctx context.Context) apply.Caller {

@@ -178,7 +178,9 @@ func TestApplyIsIdempotentAuditedAndPrunesOnRequest(t *testing.T) {
 			t.Errorf("warnings: %q", w)
 		}
 		g.expectUnchanged(enabled, withPrune)
-		g.expectUnchanged(strings.Replace(full, "disabled: true", "disabled: false", 1))
+		if changes := g.diff(strings.Replace(full, "disabled: true", "disabled: false", 1)).Changes; len(changes) != 1 {
+			t.Errorf("enabling a flag that the file disabled: %v", changes)
+		}
 		if g.apply(enabled, &donav1.ApplyRequest{Enable: []string{"web/new-ui"}}); g.export() != enabled {
 			t.Error("the flag is still disabled")
 		}
@@ -337,6 +339,12 @@ func TestApplyGrantsNoExtraPermissions(t *testing.T) {
 	full := strings.Replace(fullService(t), "probe: http", "probe: {plugin: http, config: {password: hunter2}}", 1)
 	if shown := fmt.Sprint(admin.apply(full), viewer.export(), viewer.diff("service: web", withPrune)); strings.Contains(shown, "hunter2") {
 		t.Errorf("the secret is shown: %s", shown)
+	}
+	for role, g := range map[string]gitops{"admin": admin, "deployer": deployer, "viewer": viewer} {
+		reply, err := g.rpc.Export(ctx(t), &donav1.ExportRequest{Service: "web", IncludeSecrets: true})
+		if allowed := role == "admin"; strings.Contains(reply.GetContent(), "hunter2") != allowed || (err == nil) != allowed {
+			t.Errorf("export with secrets as %s: %v, %v", role, reply, err)
+		}
 	}
 	admin.expectUnchanged(full)
 	deployer.expectUnchanged(deployer.export(), withPrune)

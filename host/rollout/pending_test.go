@@ -230,7 +230,7 @@ func TestInvalidSettingsAreRejectedByName(t *testing.T) {
 		query(`when:WHEN_EACH_STEP timeout_ms:1800001`):                                          "analysis[0].timeout_ms",
 		query(`when:WHEN_EACH_STEP interval_seconds:1`):                                          "analysis[0].interval_seconds",
 		query(`when:WHEN_BEFORE_TRAFFIC skip_steps:1`):                                           "analysis[0].skip_steps",
-		query(`query:"{{canry}}"`):                                                               "analysis[0].query",
+		`analysis{name:"t" provider:"http-json" query:"{{canry}}"}`:                              "analysis[0].query",
 		`analysis{name:"s" provider:"sequential" advisory:true}`:                                 "analysis[0].advisory",
 		`analysis{` + promQuery + `config{fields{key:"numerator" value{string_value:"{{x}}"}}}}`: "analysis[0].config.numerator",
 	} {

@@ -174,6 +174,7 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 		}
 		next := &statev1.FlagState{
 			Rule: req.Rule, Info: cmp.Or(req.Info, old.Info), ChangedMs: tx.Now().UnixMilli(), LastChange: max(old.LastChange, history.Latest(key)) + 1,
+			DisabledByFile: req.Rule.Disabled && (req.DisabledByFile || old.DisabledByFile),
 		}
 		edit, write := FlagEdit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}, p.putFlag
 		if corrupt {

@@ -53,8 +53,6 @@ func (c Config) Check() error {
 		return errors.New("url is not an http:// or https:// URL with a host")
 	case u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "":
 		return errors.New("url must not contain user info, a query or a fragment; send secrets in a header")
-	case strings.Contains(c.URL, "{{"):
-		return errors.New("url must not contain a placeholder; the request body has the service and its variants")
 	case len(c.Headers) > maxHeaders:
 		return fmt.Errorf("headers: at most %d are allowed, got %d", maxHeaders, len(c.Headers))
 	}

@@ -62,8 +62,12 @@ type run struct {
 	dryRun  bool
 }
 
-// Export returns a service's configuration.
-func (a *Applier) Export(ctx context.Context, name string) (*donav1.ExportReply, error) {
+// Export returns a service's configuration. Only an admin can include its literal secrets.
+func (a *Applier) Export(ctx context.Context, caller Caller, req *donav1.ExportRequest) (*donav1.ExportReply, error) {
+	if req.IncludeSecrets && !caller.Admin {
+		return nil, refusal.New(refusal.Denied, "exporting secrets requires the admin role")
+	}
+	name := req.Service
 	if err := refusal.Check("service", limits.Service(name)); err != nil {
 		return nil, err
 	}
@@ -77,7 +81,11 @@ func (a *Applier) Export(ctx context.Context, name string) (*donav1.ExportReply,
 	if !s.exists {
 		return nil, refusal.New(refusal.NotFound, "service %s not found", name)
 	}
-	return a.export(s.spec()), nil
+	reply := a.export(s.spec())
+	if req.IncludeSecrets {
+		reply.Content = render(s.spec().codec())
+	}
+	return reply, nil
 }
 
 // Diff returns the changes that Apply would make.
@@ -132,7 +140,7 @@ func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.F
 	if err := checkRequest(r.request); err != nil {
 		return nil, nil, err
 	}
-	docs, err := parse(r.request.Files, r.requoter(ctx))
+	docs, err := parse(r.request.Files)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -25,12 +25,10 @@ type document struct {
 	file     string
 	root     *yaml.Node
 	problems []*donav1.FileProblem
-	requoted bool
 }
 
 // parse reads all files. One that is not valid YAML yields a document without a service.
-// requote, which may be nil, can repair a document that has problems.
-func parse(files []*donav1.ServiceFile, requote func(*document) bool) (docs []*document, err error) {
+func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 	budget, resolved := yamldoc.NewBudget(), 0
 	for _, f := range files {
 		roots, p := yamldoc.ParseAll([]byte(f.Content), budget)
@@ -49,12 +47,7 @@ func parse(files []*donav1.ServiceFile, requote func(*document) bool) (docs []*d
 			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
 		for _, root := range roots {
-			d := readDocument(f.Name, root)
-			if len(d.problems) > 0 && d.service != "" && requote != nil && requote(d) {
-				d = readDocument(f.Name, root)
-				d.requoted = true
-			}
-			docs = append(docs, d)
+			docs = append(docs, readDocument(f.Name, root))
 		}
 	}
 	if len(docs) == 0 {

@@ -14,7 +14,7 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 	if err := checkRequest(req); err != nil {
 		return nil, err
 	}
-	docs, err := parse(req.Files, nil)
+	docs, err := parse(req.Files)
 	if err != nil {
 		return nil, err
 	}
@@ -23,10 +23,11 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 		if d.service == "" {
 			continue
 		}
-		p := &plan{run: &run{request: req}, doc: d, base: &state{}, result: &donav1.ServiceChanges{Service: d.service}}
+		p := &plan{run: &run{request: req}, doc: d, base: &state{}, strict: true, result: &donav1.ServiceChanges{Service: d.service}}
 		if !req.Prune {
 			p.assumeReferences()
 		}
+		p.lintChecks()
 		want := p.resolveFlags().settings()
 		for _, path := range want.paths() {
 			p.result.Warnings = append(p.result.Warnings, flagrule.Warnings(want[path].flag())...)

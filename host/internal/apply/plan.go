@@ -22,6 +22,7 @@ type plan struct {
 	doc    *document
 	base   *state
 	prune  bool
+	strict bool     // likely mistakes are problems instead of warnings
 	kept   []string // paths that the document omits, without prune
 	steps  []step
 	start  *rollout.Prepared
@@ -52,9 +53,7 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	if !p.base.exists {
 		p.result.Changes = append(p.result.Changes, &donav1.SettingChange{Path: "service", Action: "create", After: d.service + "\n"})
 	}
-	if d.requoted {
-		p.warn("a stored rule has an unquoted value that looks like a list or a variable but is one literal value; dona validate shows where")
-	}
+	p.lintChecks()
 	desired := *p.resolveFlags()
 	p.rollout = p.resolveGate()
 	desired.rollout = p.rollout

@@ -36,7 +36,7 @@ func (p *plan) resolveFlags() *spec {
 	declare(flagrule.SegmentPrefix, donav1.FlagType_FLAG_TYPE_SEGMENT, want.segments)
 	declare("", donav1.FlagType_FLAG_TYPE_UNSPECIFIED, want.flags)
 
-	// Pruning a disabled flag would leave callers with the default in their code, and a
+	// Pruning a kill switch would leave callers with the default in their code, and a
 	// later apply could create it enabled.
 	var retain func(f *flag)
 	retain = func(f *flag) {
@@ -51,7 +51,7 @@ func (p *plan) resolveFlags() *spec {
 		}
 	}
 	for _, f := range p.base.flags {
-		if p.staysOff(f) {
+		if p.staysOff(f) && (!p.base.disabledByFile[f.Flag] || final[f.Flag].GetDisabled()) {
 			if final[f.Flag] == nil {
 				p.warnStaysOff(f, " and is not deleted", "delete")
 			}
@@ -106,6 +106,8 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 	f, file := copyFlag(&declared.FlagRule, &declared.info, nil), declared.source
 	f.Service, f.Flag = p.doc.service, key
 	flagrule.Mark(&f.FlagRule)
+	f.disabledByFile = f.Disabled && (old == nil || !old.Disabled) // an export that repeats a kill switch does not count
+	p.lintRules(key, file)
 	if old == nil {
 		old = &flag{}
 	}
@@ -123,7 +125,8 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 		p.warn("flag %s is no longer server-only: browsers can read it", key)
 	}
 
-	if p.staysOff(&old.FlagRule) {
+	fileEnables := p.base.disabledByFile[key] && has(file, "disabled") && !f.Disabled
+	if p.staysOff(&old.FlagRule) && !fileEnables {
 		// A disabled flag serves its default, so a new default could turn the feature on.
 		sameResult := f.Type == old.Type && served(&f.FlagRule, f.DefaultVariant) == served(&old.FlagRule, old.DefaultVariant)
 		switch {
@@ -147,7 +150,7 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 		case declared.misleadingNames || fmt.Sprint(flagrule.CheckValueName(&old.FlagRule, v.Variant)) == err.Error():
 			p.warn("flag %s: %v; rename it", key, err)
 		default:
-			p.doc.reportf([]string{"flags", key, "values", v.Variant}, "%v; rename it, or write the value where it is used", err)
+			p.suspect(err.Error()+"; rename it, or write the value where it is used", "flags", key, "values", v.Variant)
 		}
 	}
 	return f
@@ -167,9 +170,9 @@ func (p *plan) completeValue(f, old *donav1.FlagRule) {
 		}
 		p.warn("flag %s keeps serving %s to its percentage; add value: %[2]s to the file", f.Flag, current)
 	case defaultTrue:
-		p.doc.reportf([]string{"flags", f.Flag, "percent"}, "requires value when the default is true; add value: false to turn the flag off for these users")
+		p.suspect("turns the flag off for these users, because the default is true; add value: false to confirm that", "flags", f.Flag, "percent")
 	case current == "false" && served(old, old.DefaultVariant) == "true":
-		p.doc.reportf([]string{"flags", f.Flag, "percent"}, "now serves false and would serve true; add value: true or value: false")
+		p.warn("flag %s served false to its percentage and now serves true; add value: true or value: false", f.Flag)
 	}
 }
 

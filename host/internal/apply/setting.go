@@ -57,7 +57,7 @@ func (s *spec) settings() settings {
 	all := s.policySettings()
 	addFlags := func(section string, flags map[string]*flag, bind func(*flag) codec) {
 		for name, f := range flags {
-			all.add(bind(f), &donav1.SetFlagRequest{Rule: &f.FlagRule, Info: &f.info}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
+			all.add(bind(f), &donav1.SetFlagRequest{Rule: &f.FlagRule, Info: &f.info, DisabledByFile: f.disabledByFile}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
 			all[section+"."+name].source = f
 		}
 	}

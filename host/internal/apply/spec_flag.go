@@ -28,6 +28,7 @@ type flag struct {
 
 	source          strict.Value // the mapping in the file
 	misleadingNames bool         // the file allows them
+	disabledByFile  bool         // this apply disables it
 }
 
 // RenderFlag returns a flag or segment as a service file has it below its name, in YAML
@@ -203,7 +204,7 @@ func flagCodec(target *flag) codec {
 		{"percent", percentage(&f.points).with(notNull), "Share of the remaining users that get variant or value."},
 		{"variant", text(&f.variant, limits.Name), "Routing flags: the variant for percent."},
 		{"value", optional(&f.value, literalCodec).with(notNull), "Value flags: the value for percent. Default for bool: true, unless default is true."},
-		{"disabled", boolean(&f.Disabled), "Kill switch. A disabled flag stays off until you apply with --enable."},
+		{"disabled", boolean(&f.Disabled), "Kill switch. false enables a flag that a file disabled. Any other disabled flag stays off until you apply with --enable."},
 	}...))
 	readKeys := c.read
 	c.read = func(v strict.Value) {

@@ -28,16 +28,19 @@ type state struct {
 	sharing  *donav1.SharedService
 	template *donav1.StartRolloutRequest
 	traffic  traffic
+
+	disabledByFile map[string]bool // by flag; a change also changes the flag's version
 }
 
 func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
-	s := &state{service: name, infos: map[string]*donav1.FlagInfo{}}
+	s := &state{service: name, infos: map[string]*donav1.FlagInfo{}, disabledByFile: map[string]bool{}}
 	var errs [7]error // continuing after a cache miss lets a remote store batch the reads
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
 	flags, err := a.Plane.FlagStates(tx, name)
 	for _, f := range flags {
 		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info
+		s.disabledByFile[f.Rule.Flag] = f.DisabledByFile
 	}
 	errs[2] = err
 	s.ingress, errs[3] = a.Plane.Ingresses(tx, name)

@@ -1265,7 +1265,7 @@ type FlagState struct {
 	Info           *v1.FlagInfo           `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
 	ChangedMs      int64                  `protobuf:"varint,3,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`                  // store clock; 0 = unknown
 	LastChange     uint64                 `protobuf:"varint,4,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`               // its number, which outlasts the history
-	DisabledByFile bool                   `protobuf:"varint,5,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"` // a file with disabled: true was applied since it was last enabled
+	DisabledByFile bool                   `protobuf:"varint,5,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"` // a service file disabled it, so one may also enable or prune it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/inputlint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -65,10 +66,10 @@ func formatValue(value string, operator donav1.Condition_Operator) string {
 	if summary, ok := strings.CutPrefix(value, summaryMark); ok {
 		return summary
 	}
-	if isPlain(value) {
+	if inputlint.IsPlain(value) {
 		return value
 	}
-	if text := quote(value, ""); text != value || checkUnquoted(value, "", operator) == nil {
+	if text := quote(value, ""); text != value || inputlint.Suspicion(value, "", operator) == "" {
 		return text
 	}
 	return strconv.Quote(value)
@@ -91,7 +92,7 @@ func formatBucketing(b *donav1.Bucketing) (text string) {
 func quote(word, special string) string {
 	quoted := strconv.Quote(word)
 	escaped := len(quoted) > len(word)+2+strings.Count(word, `\`)
-	if word == "" || escaped || strings.Contains(word, arrow) || strings.ContainsAny(word, ", ()[]{}"+otherQuotes+special) {
+	if word == "" || escaped || strings.Contains(word, arrow) || strings.ContainsAny(word, ", ()[]{}"+inputlint.OtherQuotes+special) {
 		return quoted
 	}
 	return word

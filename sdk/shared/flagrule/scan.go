@@ -7,6 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/dodona-project/dodona/internal/inputlint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -109,6 +110,16 @@ func (s *scanner) value(operator donav1.Condition_Operator) string {
 		s.fail("value %.60q %v; if it is one value, put it in double quotes", value, err)
 	}
 	return value
+}
+
+// checkUnquoted rejects a value that is a mistake in the syntax around it.
+func checkUnquoted(value, rest string, operator donav1.Condition_Operator) error {
+	for _, word := range strings.Fields(value)[1:] {
+		if isKeyword(word) || strings.HasSuffix(word, "%") || strings.HasPrefix(word, "segment(") || strings.HasPrefix(word, "flag(") {
+			return fmt.Errorf(`contains %.20q: separate values with commas (a,b), join conditions with "and", and write alternatives as separate rules`, word)
+		}
+	}
+	return inputlint.CheckUnquoted(value, rest, operator)
 }
 
 func isAnd(word string) bool { return strings.EqualFold(word, "and") || word == "&&" }

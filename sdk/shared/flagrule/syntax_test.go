@@ -10,11 +10,38 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/inputlint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
-func TestOtherListNotationsAreRejected(t *testing.T) {
+// diagnose returns the error or, for a valid rule, the warning.
+func diagnose(text string) error {
+	conditions, err := ParseConditions(text)
+	if strings.Contains(text, arrow) {
+		_, err = Parse(text)
+	}
+	if warning := inputlint.RuleWarning(text, conditions); err == nil && warning != "" {
+		return errors.New(warning)
+	}
+	return err
+}
+
+func TestOnlyUnusableListsAreRejected(t *testing.T) {
+	for text, rejected := range map[string]bool{
+		"in [RU]": true, "not_in [CH,DE]": true, `in ("CH")`: true, `contains ["CH"]`: true, "contains [CH,DE]": true, "in (CH|DE)": true, "in CH\nDE": true, "in 'CH'": true,
+		"in New York,Boston": false, "in a|b|c": false, "in a;b": false, "in (none)": false, "in $me": false, "ends_with [bot],[app]": false, "in «a»": false,
+	} {
+		if _, err := ParseConditions("a " + text); (err != nil) != rejected || diagnose("a "+text) == nil {
+			t.Errorf("%q: error %v, diagnosis %v; want rejected = %t", text, err, diagnose("a "+text), rejected)
+		}
+	}
+	if err := diagnose(`a in "New York","a;b"," ", auth0|5f7c8ec7`); err != nil {
+		t.Errorf("quoted values: %v", err)
+	}
+}
+
+func TestOtherListNotationsAreReported(t *testing.T) {
 	lists := map[string]string{
 		`[RU]`: "RU", `["CH"]`: "CH", `[ CH ]`: "CH", `(RU)`: "RU", `{RU}`: "RU", `'RU'`: "RU", `[]`: "a,b", "`RU`": "RU", `\"RU\"`: "RU",
 		"u1\nu2\nu3\nu4": "u1,u2,u3,...", `"CH" "DE"`: "a,b", `"CH";"DE"`: "a,b", "CH,DE,": "a,b", "CH or DE": "a,b", "CH IN DE": "a,b",
@@ -29,10 +56,8 @@ func TestOtherListNotationsAreRejected(t *testing.T) {
 	for list, want := range lists {
 		for _, operator := range []string{"in", "not_in", "=", "!=", "in/i", "starts_with", "ends_with", "contains"} {
 			condition := "country " + operator + " " + list
-			_, inRule := Parse(condition + " -> true")
-			_, alone := ParseConditions(condition)
-			_, joined := ParseConditions("a exists and not " + condition + " and b in c")
-			for _, err := range []error{inRule, alone, joined} {
+			for _, text := range []string{condition + " -> true", condition, "a exists and not " + condition + " and b in c"} {
+				err := diagnose(text)
 				if err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("%q: got %v, want an error that shows %s", condition, err, want)
 				}
@@ -49,7 +74,7 @@ func TestMistakesGetASuggestion(t *testing.T) {
 		"@unit in \ufeffu1,u2": "invisible", `a in "\xff"`: "UTF-8", "ip cidr 10.0.0.0/8 ::1": "10.0.0.0/8,::1",
 		"a matches ^u1$\n^u2$": "^u1$,^u2$", `a matches ["CH"]`: "as in CH",
 	} {
-		if _, err := ParseConditions(text); err == nil || !strings.Contains(err.Error(), want) {
+		if err := diagnose(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want an error with %q", text, err, want)
 		}
 	}

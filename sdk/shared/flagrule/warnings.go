@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/inputlint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -24,7 +25,7 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	for _, c := range conditions {
 		tested, hashed = tested || c.GetAttribute() == TargetingKey, hashed || c.GetBucketing().GetAttribute() == TargetingKey
 		if i := slices.IndexFunc(c.GetValues(), isStoredList); i >= 0 && c.GetOperator() <= donav1.Condition_OPERATOR_NOT_IN {
-			warnings = append(warnings, fmt.Sprintf("%s has the single value %.60q; if that is meant as a list, %s", name, c.Values[i], commaForm(c.Values[i])))
+			warnings = append(warnings, fmt.Sprintf("%s has the single value %.60q; if that is meant as a list, %s", name, c.Values[i], inputlint.CommaForm(c.Values[i])))
 		}
 	}
 	if tested {

@@ -15,7 +15,7 @@ import (
 const documentMarker = "---\n"
 
 func exportCommand(a *cliapp.App) *cobra.Command {
-	var all bool
+	var all, secrets bool
 	cmd := &cobra.Command{
 		Use:   "export SERVICE",
 		Short: "Print a service's configuration as YAML for dona apply",
@@ -30,12 +30,15 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) (err error) {
 			var reply *donav1.ExportReply
 			if all {
-				reply, err = exportAll(c)
+				reply, err = exportAll(c, secrets)
 			} else {
-				reply, err = export(c, args[0])
+				reply, err = export(c, args[0], secrets)
 			}
 			if err != nil {
 				return err
+			}
+			if strings.Contains(reply.Content, "'***'") {
+				a.Warnf("secrets are masked, so this export cannot restore a lost service; that requires --include-secrets and a host newer than 0.3.0")
 			}
 			if len(reply.Content) > maxServiceFiles {
 				a.Warnf("the export has %d bytes, and one apply accepts %d; to apply it, split it at the --- lines or move ID lists to files", len(reply.Content), maxServiceFiles)
@@ -44,15 +47,16 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "export every service that you can read, instead of SERVICE")
+	cmd.Flags().BoolVar(&secrets, "include-secrets", false, "print literal plugin secrets instead of ***; requires the admin role")
 	return cmd
 }
 
-func export(c *cliapp.Conn, service string) (*donav1.ExportReply, error) {
-	return cliapp.Call(c, "export of "+service, donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: service})
+func export(c *cliapp.Conn, service string, secrets bool) (*donav1.ExportReply, error) {
+	return cliapp.Call(c, "export of "+service, donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: service, IncludeSecrets: secrets})
 }
 
 // exportAll returns all services or an error, because a partial export would look complete.
-func exportAll(c *cliapp.Conn) (*donav1.ExportReply, error) {
+func exportAll(c *cliapp.Conn, secrets bool) (*donav1.ExportReply, error) {
 	list, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
 	if err != nil {
 		return nil, err
@@ -63,7 +67,7 @@ func exportAll(c *cliapp.Conn) (*donav1.ExportReply, error) {
 		if err := pace.Wait(c.Ctx); err != nil {
 			return nil, err
 		}
-		if reply, err := export(c, service); err == nil {
+		if reply, err := export(c, service, secrets); err == nil {
 			documents = append(documents, reply.Content)
 		} else if !cliapp.HasKind(err, "NOT_FOUND") { // otherwise deleted since it was listed
 			return nil, err

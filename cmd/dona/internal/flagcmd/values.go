@@ -21,9 +21,6 @@ func variantIndex(f *donav1.FlagRule, name string) int {
 
 // useValue sets *variant to the variant that text stands for, adding it if it is new.
 func useValue(f *donav1.FlagRule, option, text string, variant *string) error {
-	if err := flagrule.CheckValueName(f, text); err != nil {
-		return cliapp.Usagef("%s: %v; repair the flag with --define %s=%[3]s or --undefine %[3]s", option, err, text)
-	}
 	value, err := flagrule.ResolveValue(f, text)
 	if err != nil {
 		return cliapp.Usagef("%s %v, got %s", option, err, limits.QuoteOrEmpty(text))
@@ -69,13 +66,6 @@ func defineValue(f *donav1.FlagRule, definition string) error {
 		f.Values[i].Json = encoded
 	} else {
 		f.Values = append(f.Values, &donav1.FlagValue{Variant: name, Json: encoded})
-	}
-	err = flagrule.CheckValueName(f, name)
-	if err == nil && f.Type == donav1.FlagType_FLAG_TYPE_STRING { // the value can equal an existing name
-		err = flagrule.CheckValueName(f, text)
-	}
-	if err != nil {
-		return cliapp.Usagef("--define: %v; choose another name", err)
 	}
 	return nil
 }

@@ -58,6 +58,11 @@ func warnAboutDefinition(a *cliapp.App, f *donav1.FlagRule) {
 	for _, warning := range flagrule.Warnings(f) {
 		a.Warnf("%s", warning)
 	}
+	for _, v := range f.GetValues() {
+		if err := flagrule.CheckValueName(f, v.Variant); err != nil {
+			a.Warnf("flag %s: %v; rename it", f.Flag, err)
+		}
+	}
 }
 
 func warnAboutRouting(a *cliapp.App, old, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/inputlint"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -34,7 +35,12 @@ func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (pa
 	if rule, err = flagrule.ResolveFiles(rule, func(path string) ([]string, error) { return read(a, path) }); err != nil {
 		return parsed, err
 	}
-	return parse(rule)
+	parsed, err = parse(rule)
+	conditions, _ := flagrule.ParseConditions(rule) // those before any arrow
+	if warning := inputlint.RuleWarning(rule, conditions); err == nil && warning != "" {
+		a.Warnf("%s", warning)
+	}
+	return parsed, err
 }
 
 // read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/inputlint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -64,7 +65,7 @@ func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
 		config := q.GetConfig().GetFields()
 		text := q.GetQuery() + config["numerator"].GetStringValue() + config["denominator"].GetStringValue()
 		expanded, err := backend.Expand(text, backend.Placeholders(nil, time.Now()), nil)
-		used["placeholders"] = used["placeholders"] || expanded != text || err != nil
+		used["placeholders"] = used["placeholders"] || expanded != text || err != nil && inputlint.RejectsUnknownPlaceholders(q.GetProvider())
 		used["--when"] = used["--when"] || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED
 		used["--advisory"] = used["--advisory"] || q.GetAdvisory()
 	}
@@ -97,4 +98,13 @@ func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutReques
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is older than this CLI and does not support %s; upgrade the host", c.Target, strings.Join(names, ", "))
 	}
 	return c.RPCError("rollout of "+service, err)
+}
+
+// warnAboutChecks reports likely mistakes in the checks of r.
+func warnAboutChecks(a *cliapp.App, r *donav1.StartRolloutRequest) {
+	for _, q := range r.GetAnalysis() {
+		if warning := inputlint.CheckWarning(q); warning != "" {
+			a.Warnf("%s", warning)
+		}
+	}
 }

@@ -48,7 +48,8 @@ in each --region and none of another release, then shifts traffic:
 
   blue-green  all traffic, once it has as many endpoints as the previous variant,
               which stays on standby
-  recreate    the same, but the release may reuse the variant that serves
+  recreate    the same, but without a standby unless you pass --standby; the
+              release may reuse the variant that serves
   canary      in steps, with the flags of "dona rollout start"
 
   dona deploy start checkout --release 7 --strategy canary --stable v1 --gate compare \
@@ -127,6 +128,7 @@ func (f *startFlags) has(name string) bool {
 
 func startDeployment(a *cliapp.App, c *cliapp.Conn, service string, request *donav1.StartDeploymentRequest, f *deployFlags) error {
 	settings := cmp.Or(request.Canary, &donav1.StartRolloutRequest{MinCapacityPercent: request.MinCapacityPercent, StandbySeconds: request.StandbySeconds})
+	warnAboutChecks(a, settings)
 	if err := requireSupport(c, service, settings); err != nil {
 		return err
 	}

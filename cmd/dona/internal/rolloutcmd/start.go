@@ -127,6 +127,7 @@ func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
 
 func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, f *startFlags) error {
 	service := request.GetService()
+	warnAboutChecks(a, request)
 	if err := requireSupport(c, service, request); err != nil {
 		return err
 	}
