@@ -1,0 +1,60 @@
+//go:build compat
+
+// Package scripts runs user scripts that worked on a release against the current programs, and
+// against that release as a control. The scripts in testdata/VERSION are add-only: if one fails,
+// repair the product. Lines with the condition [current] are skipped in the control.
+package scripts
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rogpeppe/go-internal/testscript"
+)
+
+func TestScripts(t *testing.T) {
+	cache := os.Getenv("COMPAT_CACHE")
+	root, err := filepath.Abs("../../../..")
+	if cache == "" || err != nil {
+		t.Fatalf("run this test with .ci/compat: %v", err)
+	}
+	commits := map[string]string{}
+	for release := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
+		version, commit, _ := strings.Cut(release, "=")
+		commits[version] = commit
+	}
+	dirs, err := os.ReadDir("testdata")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range dirs {
+		version := dir.Name()
+		if commits[version] == "" {
+			t.Fatalf("testdata/%s is not named after a release", version)
+		}
+		released := filepath.Join(cache, commits[version])
+		t.Run(version+"-current", func(t *testing.T) { run(t, version, released, filepath.Join(cache, "current"), root) })
+		t.Run(version+"-control", func(t *testing.T) { run(t, version, released, released, filepath.Join(released, "src")) })
+	}
+}
+
+// run runs the scripts of a release with the programs in tested/bin, which were built from source.
+func run(t *testing.T, version, released, tested, source string) {
+	t.Parallel()
+	testscript.Run(t, testscript.Params{
+		Dir:       filepath.Join("testdata", version),
+		Deadline:  time.Now().Add(5 * patience),
+		Cmds:      commands,
+		Condition: func(name string) (bool, error) { return name == "current" && tested != released, nil },
+		Setup: func(env *testscript.Env) error {
+			env.Values[testKey{}] = t
+			env.Setenv("PATH", filepath.Join(tested, "bin")+string(os.PathListSeparator)+env.Getenv("PATH"))
+			env.Setenv("RELEASED", filepath.Join(released, "bin"))
+			env.Setenv("SOURCE", source)
+			return nil
+		},
+	})
+}
