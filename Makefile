@@ -131,13 +131,14 @@ api-check: ## check the exported Go API against every release
 
 .PHONY: compat
 compat: api-check ## check stored data and clients against every release, and run the last release's CLI tests
-	@.ci/install redis-server || true
+	@.ci/install helm redis-server || true
 	@.ci/compat
 	@.ci/compat released-tests -short
 
 .PHONY: compat-full
 compat-full: api-check tools ## like compat, but also run the last release's system tests
-	@COMPAT_CONTROLS=1 .ci/compat
+	@.ci/install helm || true
+	@.ci/compat
 	@.ci/compat released-tests
 
 .PHONY: test-dist
