@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
@@ -20,6 +18,9 @@ import (
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/reason"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Extract gives proxies away for good: only ones that are available, nobody's and
@@ -157,7 +158,7 @@ func (x *extraction) run(tx store.Tx) error {
 	case x.locked > 0:
 		return refusal.New(refusal.Unavailable, "this host lacks the credentials for the free proxies; check its log or try another host")
 	default:
-		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again"}
+		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Cause: reason.ProxiesDraining, Text: "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again"}
 	}
 	x.answer = out
 	return x.save(tx, out)

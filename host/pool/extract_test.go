@@ -8,13 +8,17 @@ import (
 	"testing"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	"github.com/hashicorp/go-hclog"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/reason"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
 // extractAll has callers extract one proxy each, at the same time and over these hosts,
@@ -201,6 +205,11 @@ func TestShortfall(t *testing.T) {
 	req := &controlplanev1.ExtractRequest{IdempotencyKey: "k", Upstream: "dc", Count: 2}
 	_, err := w.p.Extract(w.ctx, operator, req)
 	refusedAs(t, "all are owned", err, refusal.Exhausted)
+	sent := rpcstatus.FromError(hclog.NewNullLogger(), "Extract", err)
+	if info := reason.Info(sent); info.GetReason() != "no_proxy" || info.GetMetadata()["cause"] != string(reason.ProxiesDraining) ||
+		reason.Of(status.Error(status.Code(sent), err.Error())) != reason.ProxiesDraining {
+		t.Errorf("clients would not wait for the drain after %v with %v", sent, info)
+	}
 	w.allocate()
 	x.accept(x.until("with fewer proxies", func(s *controlplanev1.WorkerSnapshot) bool { return len(s.Proxies) == 1 }))
 	if resp := x.report(); len(resp.ReleasedProxyIds) != 2 {

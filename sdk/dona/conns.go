@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
 	"github.com/dodona-project/dodona/sdk/internal/link"
@@ -111,20 +109,8 @@ func cachedOnly(stream grpc.ClientStream) bool {
 }
 
 // storeProblem reports whether a host is running but has no current configuration to send.
-func storeProblem(err error) bool { return errors.Is(err, errNoStore) || hasReason(err, "store") }
-
-// staleConnection reports whether a host rejected a call only because its connection was
-// opened with an earlier certificate. The next connection has the current one.
-func staleConnection(err error) bool {
-	return status.Code(err) == codes.Unauthenticated && strings.HasSuffix(err.Error(), "reconnect with a new one")
-}
-
-// hasReason reports whether a host's error carries a machine-readable reason.
-func hasReason(err error, reason string) bool {
-	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
-		info, ok := detail.(*errdetails.ErrorInfo)
-		return ok && info.Reason == reason
-	})
+func storeProblem(err error) bool {
+	return errors.Is(err, errNoStore) || reason.Info(err).GetReason() == "store"
 }
 
 // stay calls leave when the host gives no answer to a call, from a goroutine of its

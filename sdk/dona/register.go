@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/internal/backoff"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -295,7 +296,7 @@ func (r *Registration) run(ctx context.Context) {
 		case code == codes.InvalidArgument:
 			close(r.refused) // another attempt would send the same
 			return
-		case code == codes.Aborted && !leaseExpired(err):
+		case code == codes.Aborted && reason.Of(err) != reason.LeaseExpired:
 			// A newer stream has this id. To come back at once would only start a
 			// fight of two processes over it.
 			retry.Longest()
@@ -317,11 +318,6 @@ func (r *Registration) run(ctx context.Context) {
 			return
 		}
 	}
-}
-
-func leaseExpired(err error) bool {
-	return hasReason(err, "expired") ||
-		strings.HasPrefix(status.Convert(err).Message(), "the lease has ended: no heartbeat") // 0.1.0 sends no reason
 }
 
 // leaveTimeout limits the reconnect of a registration that is closed while disconnected.

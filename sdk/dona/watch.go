@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
@@ -72,7 +73,7 @@ func (s *Service) watch(ctx context.Context) {
 			continue // nothing is wrong with the host
 		}
 		s.client.note(h, err)
-		if storeProblem(err) || staleConnection(err) {
+		if storeProblem(err) || reason.Of(err) == reason.StaleCertificate {
 			retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
 		avoid, full = h.place, errors.Is(err, errFull) || full && !errors.Is(err, errBehind)

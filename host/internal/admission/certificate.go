@@ -12,12 +12,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/rpcstatus"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 // Reasons to reject a call on an open connection, or to cancel its streams.
 var (
-	ErrExpired   = status.Error(codes.Unauthenticated, "the client certificate has expired; reconnect with a new one")
-	errUntrusted = status.Error(codes.Unauthenticated, "the client certificate is no longer trusted; reconnect with a new one")
+	ErrExpired   = rpcstatus.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired; reconnect with a new one")
+	errUntrusted = rpcstatus.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate is no longer trusted; reconnect with a new one")
 	ErrRevoked   = status.Error(codes.Unauthenticated, "the client certificate has been revoked")
 )
 

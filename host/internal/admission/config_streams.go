@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -17,7 +18,7 @@ import (
 const staleHeader = "dona-stale"
 
 // ErrStoreDown is the cause of a watch that was cancelled because the store is unavailable.
-var ErrStoreDown = &refusal.Error{Kind: refusal.Unavailable, Reason: "store",
+var ErrStoreDown = &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: reason.StoreUnavailable,
 	Text: "the store is unavailable, so this host cannot send updates; try another host"}
 
 var errHeld = &refusal.Error{Kind: refusal.Unavailable, Reason: "store",

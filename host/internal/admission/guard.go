@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/internal/rpcstatus"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -118,12 +119,15 @@ func (g *Guard) Reject(method string, err error) error {
 	return err
 }
 
+var errWaitingForStore = rpcstatus.Error(codes.Unavailable, reason.StoreUnavailable,
+	"this host is waiting for its store (see its log or status); try another host or retry later")
+
 func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, stream bool, req any) error {
 	if rule.DevOnly && !g.opts.Dev || !rule.Allowed {
 		return status.Error(codes.PermissionDenied, "this identity may not call this method")
 	}
 	if g.opts.WaitingForStore && needsStore(method) {
-		return status.Error(codes.Unavailable, "this host is waiting for its store (see its log or status); try another host or retry later")
+		return errWaitingForStore
 	}
 	if sendsConfig(method) && g.opts.Monitor.Held() {
 		return rpcstatus.FromError(g.opts.Logger, method, errHeld)

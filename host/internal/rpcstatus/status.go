@@ -18,6 +18,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 // maxMessageBytes limits the length of an error message.
@@ -43,7 +44,7 @@ func FromError(log hclog.Logger, method string, err error) error {
 	}
 	var rejected *refusal.Error
 	if errors.As(err, &rejected) {
-		if rejected.Cause != nil {
+		if rejected.Cause != nil && !errors.As(rejected.Cause, new(reason.Reason)) {
 			log.Warn("call rejected", "method", method, "error", rejected.Text, "cause", rejected.Cause)
 		}
 		return fromRefusal(rejected).Err()
@@ -58,14 +59,14 @@ func FromError(log hclog.Logger, method string, err error) error {
 		return status.Error(codes.ResourceExhausted, "the request exceeds the store's transaction size limit")
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed):
 		log.Error("the store is rejecting writes", "method", method, "error", err)
-		return status.Error(codes.Unavailable, Truncate(err.Error()))
+		return Error(codes.Unavailable, storeReason(err), Truncate(err.Error()))
 	case errors.Is(err, store.ErrUnknown):
 		// The rest of the text contains server addresses, which clients must not see.
 		log.Error("a write was not confirmed", "method", method, "error", err)
 		return status.Error(codes.Unavailable, "outcome unknown: the write was sent but not confirmed; retry the same request")
 	case errors.Is(err, store.ErrUnavailable), errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused):
 		log.Error("the store is unavailable", "method", method, "error", err)
-		return status.Error(codes.Unavailable, "the store is unavailable; see the host log or run dona store info")
+		return Error(codes.Unavailable, storeReason(err), "the store is unavailable; see the host log or run dona store info")
 	case errors.Is(err, context.DeadlineExceeded): // after the store's errors, which may wrap it
 		return status.Error(codes.DeadlineExceeded, "deadline exceeded")
 	}
@@ -84,13 +85,34 @@ func fromRefusal(e *refusal.Error) *status.Status {
 			{Field: e.Field, Description: Truncate(e.Text)},
 		}})
 	}
-	if e.Reason != "" {
-		s = withReason(s, e.Reason)
+	cause, _ := errors.AsType[reason.Reason](e.Cause)
+	if e.Reason == "audit" {
+		cause = storeReason(e.Cause)
 	}
+	s = withReason(s, e.Reason, cause)
 	if e.Kind == refusal.Exhausted {
 		s = withRetryDelay(s, time.Second)
 	}
 	return s
+}
+
+// storeReason classifies a store error after which the call is known to have had no effect.
+func storeReason(err error) reason.Reason {
+	switch {
+	case errors.Is(err, store.ErrUnknown):
+	case errors.Is(err, store.ErrFull):
+		return reason.StoreFull
+	case errors.Is(err, store.ErrForeign), errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrClosed):
+		return reason.StoreUnusable
+	case errors.Is(err, store.ErrUnavailable):
+		return reason.StoreUnavailable
+	}
+	return ""
+}
+
+// Error returns a status error with a reason.
+func Error(code codes.Code, cause reason.Reason, message string) error {
+	return withReason(status.New(code, message), "", cause).Err()
 }
 
 // ToRefusal converts a status error back to a [refusal.Error]. It returns err unchanged
@@ -107,10 +129,7 @@ func ToRefusal(err error) error {
 
 // Exhausted returns a RESOURCE_EXHAUSTED error with a retry delay and an optional reason.
 func Exhausted(message, reason string, retryDelay time.Duration) error {
-	s := status.New(codes.ResourceExhausted, message)
-	if reason != "" {
-		s = withReason(s, reason)
-	}
+	s := withReason(status.New(codes.ResourceExhausted, message), reason, "")
 	return withRetryDelay(s, retryDelay).Err()
 }
 
@@ -122,8 +141,11 @@ func ParseError(err error) error {
 	return status.Error(codes.InvalidArgument, Truncate("cannot parse the message: "+err.Error()))
 }
 
-func withReason(s *status.Status, reason string) *status.Status {
-	return withDetails(s, &errdetails.ErrorInfo{Reason: reason, Domain: "dona"})
+func withReason(s *status.Status, released string, cause reason.Reason) *status.Status {
+	if released == "" && cause == "" {
+		return s
+	}
+	return withDetails(s, reason.Detail(released, cause))
 }
 
 func withRetryDelay(s *status.Status, delay time.Duration) *status.Status {

@@ -31,6 +31,8 @@ const (
 	defaultHost = "127.0.0.1:7600"
 	// maxMessage limits a gRPC message. A status contains a whole snapshot.
 	maxMessage = 8 << 20
+	// hostHandshakeTimeout is when a host closes a connection that is not yet established.
+	hostHandshakeTimeout = 5 * time.Second
 )
 
 // Conn is a connection to the first reachable host of the target. It moves to the next host
@@ -113,7 +115,7 @@ func (a *App) Dial(ctx context.Context, creds credentials.TransportCredentials) 
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: time.Second,
+			MinConnectTimeout: a.Timeout + time.Second, // the caller's timeout comes first
 		}))
 	if err != nil {
 		return nil, Usagef("invalid --host %q: %v", target, err)
@@ -162,27 +164,20 @@ func (c *Conn) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // awaitReady waits until a host accepts the connection or all have failed.
-func (c *Conn) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+func (c *Conn) awaitReady(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c.GRPC.Connect()
-	for {
-		switch state := c.GRPC.GetState(); state {
-		case connectivity.Ready:
+	for start := time.Now(); ; {
+		state := c.GRPC.GetState()
+		failed := state == connectivity.TransientFailure || state == connectivity.Shutdown
+		switch {
+		case state == connectivity.Ready:
 			return nil
-		case connectivity.TransientFailure, connectivity.Shutdown:
-			why := c.unreachableAdvice()
-			if why == "" {
-				why = c.handshakeAdvice()
-			}
-			return Failf("AWAY", "%s", why)
-		default:
-			if !c.GRPC.WaitForStateChange(ctx, state) {
-				if c.Ctx.Err() != nil {
-					return c.Ctx.Err()
-				}
-				return Failf("AWAY", "no response from %s within %s; check --host or DONA_HOST", c.Target, c.Timeout)
-			}
+		case failed && (time.Since(start) < hostHandshakeTimeout || c.unreachableAdvice() != ""):
+			return Failf("AWAY", "%s", cmp.Or(c.unreachableAdvice(), c.handshakeAdvice()))
+		case !c.GRPC.WaitForStateChange(ctx, state): // gRPC repeats a handshake that was too slow
+			return cmp.Or(c.Ctx.Err(), Failf("AWAY", "timed out: no response from %s within %s; check --host or DONA_HOST, or increase --timeout", c.Target, timeout))
 		}
 	}
 }
@@ -229,7 +224,7 @@ func (c *Conn) unreachableAdvice() string {
 func Call[Q, R any](c *Conn, operation string, rpc func(context.Context, Q, ...grpc.CallOption) (R, error), request Q) (R, error) {
 	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
 	defer cancel()
-	reply, err := rpc(ctx, request)
+	reply, err := AwaitStore(ctx, func() (R, error) { return rpc(ctx, request) })
 	// The host also enforces the caller's deadline, and may do so a moment before the caller.
 	if deadline, _ := ctx.Deadline(); status.Code(err) == codes.DeadlineExceeded && time.Until(deadline) > time.Second {
 		return reply, Failf("DEADLINE_EXCEEDED", "%s: request to %s timed out at the host's own limit; check the host's load and its store", operation, c.Target)
@@ -271,7 +266,7 @@ func (a *App) WithHost(ctx context.Context, do func(*Conn) error) error {
 		return err
 	}
 	defer c.Close()
-	if err := c.awaitReady(ctx); err != nil {
+	if err := c.awaitReady(ctx, c.Timeout); err != nil {
 		return err
 	}
 	return do(c)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -51,9 +52,14 @@ type Error struct {
 
 	Seq   uint64 // first audit entry that failed verification, or 0
 	Cause string // why it failed
+
+	reason reason.Reason // of a rejected call
 }
 
 func (f *Error) Error() string { return f.Message }
+
+// Is reports whether target is the reason for which a host rejected the call.
+func (f *Error) Is(target error) bool { return target == f.reason }
 
 // HasKind reports whether err is an Error of the given kind.
 func HasKind(err error, kind string) bool {
@@ -91,21 +97,21 @@ func (c *Conn) RPCError(operation string, err error) error {
 	if c.Ctx.Err() != nil {
 		return c.Ctx.Err()
 	}
-	st := status.Convert(err)
+	st, cause := status.Convert(err), reason.Of(err)
 	msg := operation + ": " + withFlagHint(st.Message())
 	switch st.Code() {
 	case codes.InvalidArgument:
-		return &Error{Exit: ExitUsage, Kind: "INVALID_ARGUMENT", Message: msg}
+		return &Error{Exit: ExitUsage, Kind: "INVALID_ARGUMENT", Message: msg, reason: cause}
 	case codes.DeadlineExceeded:
 		return Failf("DEADLINE_EXCEEDED", "%s: request to %s timed out; check the host or increase --timeout", operation, c.Target)
 	case codes.Unavailable:
 		if why := c.unreachableAdvice(); why != "" {
 			return Failf("AWAY", "%s: %s", operation, why)
 		}
-		if strings.Contains(msg, "store: no space left") {
+		if cause == reason.StoreFull {
 			return Failf("UNAVAILABLE", "%s; free or add space (see dona store info), then try again", msg)
 		}
-		if strings.Contains(msg, "plugin") {
+		if cause == reason.Plugin {
 			return Failf("UNAVAILABLE", "%s; try again when the plugin is running", msg)
 		}
 		return Failf("UNAVAILABLE", "%s; try again when the host is ready", msg)
@@ -116,7 +122,7 @@ func (c *Conn) RPCError(operation string, err error) error {
 	case codes.Unimplemented:
 		return Failf("UNIMPLEMENTED", "%s: the host at %s does not support this operation; check that this is its gRPC port and that it is not older than this CLI", operation, c.Target)
 	}
-	return Failf(CodeName(st.Code()), "%s", msg)
+	return &Error{Exit: ExitFailed, Kind: CodeName(st.Code()), Message: msg, reason: cause}
 }
 
 // CodeName formats FailedPrecondition as FAILED_PRECONDITION.

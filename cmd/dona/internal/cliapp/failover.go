@@ -3,26 +3,39 @@ package cliapp
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/cmd/internal/delay"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 // lacksStore reports whether a host rejected a call because it cannot use its store. Such
-// a call had no effect, so another host may be tried. Released hosts send only the text.
+// a call had no effect, so another host may be tried.
 func lacksStore(err error) bool {
-	s := status.Convert(err)
-	return s.Code() == codes.Unavailable && slices.ContainsFunc(noStoreMessages, func(prefix string) bool { return strings.HasPrefix(s.Message(), prefix) })
+	return slices.Contains([]reason.Reason{reason.StoreUnavailable, reason.StoreFull, reason.StoreUnusable}, reason.Of(err))
 }
 
-var noStoreMessages = []string{
-	"the store is unavailable",
-	"this host is waiting for its store",
-	"the action was not applied because its audit entry cannot be written",
+// AwaitStore repeats a call while the store is unavailable, until ctx expires. It never
+// repeats one that may have had an effect.
+func AwaitStore[R any](ctx context.Context, call func() (R, error)) (R, error) {
+	reply, err := call()
+	for reason.Of(err) == reason.StoreUnavailable {
+		// The code stays UNAVAILABLE after a timeout, because scripts check for it.
+		timedOut := "timed out: " + status.Convert(err).Message()
+		if delay.Sleep(ctx, reconnectInterval) != nil {
+			return reply, status.Error(codes.Unavailable, timedOut)
+		}
+		if reply, err = call(); status.Code(err) == codes.DeadlineExceeded {
+			return reply, status.Error(codes.Unavailable, timedOut+" (the outcome of the last attempt is unknown)")
+		}
+	}
+	return reply, err
 }
 
 // failOverUnary repeats a call on the other hosts until one has its store.
@@ -76,9 +89,14 @@ func (c *Conn) switchHost(ctx context.Context, from *peer.Peer) bool {
 		return false
 	}
 	c.resolver.UpdateState(resolved(others))
-	err := c.awaitReady(ctx)
+	err := c.awaitReady(ctx, min(c.Timeout/2, hostHandshakeTimeout)) // leaves time to return
 	c.preferred = append(others, current)
 	c.resolver.UpdateState(resolved(c.preferred))
+	if err != nil { // the failure of the others must not fail the next call
+		back, cancel := context.WithTimeout(ctx, min(c.Timeout, hostHandshakeTimeout))
+		defer cancel()
+		c.GRPC.WaitForStateChange(back, connectivity.TransientFailure)
+	}
 	return err == nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/internal/delay"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -53,10 +54,11 @@ func (c *Conn) FollowVariant(service, variant string, onStatus func(*donav1.Vari
 
 type streamRPC[Q, R any] = func(context.Context, Q, ...grpc.CallOption) (grpc.ServerStreamingClient[R], error)
 
-// watch reopens a stream that fails. Unless reconnect is set, the first one must succeed.
+// watch reopens a stream that fails. Unless reconnect is set, only an unavailable store may
+// delay the first one.
 func watch[Q, R any](c *Conn, operation string, reconnect bool, rpc streamRPC[Q, R], request Q, onReply func(*R) (bool, error)) error {
 	var lostAt time.Time
-	for attempt := 1; ; attempt++ {
+	for attempt, start := 1, time.Now(); ; attempt++ {
 		err := readStream(c, rpc, request, func(reply *R) (bool, error) {
 			reconnect, lostAt = true, time.Time{}
 			return onReply(reply)
@@ -69,6 +71,9 @@ func watch[Q, R any](c *Conn, operation string, reconnect bool, rpc streamRPC[Q,
 			return c.Ctx.Err()
 		case lacksStore(err) && attempt < len(c.addresses):
 			continue // the connection has moved to the next host
+		case !reconnect && reason.Of(err) == reason.StoreUnavailable && time.Since(start) < c.Timeout:
+			_ = delay.Sleep(c.Ctx, reconnectInterval) // the next attempt reports a cancellation
+			continue
 		case !reconnect || !isTransient(err):
 			return c.RPCError(operation, err)
 		}
@@ -93,25 +98,23 @@ func readStream[Q, R any](c *Conn, rpc streamRPC[Q, R], request Q, onReply func(
 	first := time.AfterFunc(c.Timeout, func() { cancel(context.DeadlineExceeded) })
 	defer first.Stop()
 	stream, err := rpc(ctx, request, grpc.WaitForReady(false))
-	if err != nil {
-		return err
-	}
-	for {
-		reply, err := stream.Recv()
-		if err != nil {
-			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				return status.Error(codes.DeadlineExceeded, "no initial response")
-			}
-			if errors.Is(err, io.EOF) {
-				return status.Error(codes.Unavailable, "the host closed the watch stream")
-			}
-			return err
+	for err == nil {
+		var reply *R
+		if reply, err = stream.Recv(); err != nil {
+			break
 		}
 		first.Stop()
 		if done, err := onReply(reply); err != nil || done {
 			return err
 		}
 	}
+	switch {
+	case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
+		return status.Error(codes.DeadlineExceeded, "timed out before the first response")
+	case errors.Is(err, io.EOF):
+		return status.Error(codes.Unavailable, "the host closed the watch stream")
+	}
+	return err
 }
 
 // isTransient reports whether a retry may succeed.

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -320,7 +321,7 @@ func extract(c *cliapp.Conn, request *controlplanev1.ExtractRequest) (*controlpl
 	assigned := func(w *controlplanev1.WorkerStatus) bool { return w.GetOwnedProxies() > 0 }
 	for deadline, waiting := time.Now().Add(c.Timeout), false; ; waiting = true {
 		reply, err := cliapp.Call(c, "extraction", c.Pool.Extract, request)
-		if !cliapp.HasKind(err, "RESOURCE_EXHAUSTED") || !strings.Contains(err.Error(), "being drained") || time.Now().After(deadline) {
+		if !errors.Is(err, reason.ProxiesDraining) || time.Now().After(deadline) {
 			return reply, err
 		}
 		if !waiting {

@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -158,7 +158,7 @@ func permanent(err error) bool {
 	case codes.InvalidArgument, codes.PermissionDenied:
 		return true
 	case codes.Unauthenticated:
-		return !strings.Contains(err.Error(), "reconnect")
+		return reason.Of(err) != reason.StaleCertificate
 	}
 	return false
 }

@@ -2,6 +2,7 @@ package rolloutcmd
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/inputlint"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -43,7 +45,7 @@ func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
 
 // explainOldHost rewords the errors with which older hosts reject a schedule or the compare gate.
 func explainOldHost(c *cliapp.Conn, err error) error {
-	if err != nil && strings.Contains(err.Error(), "steps has 0 percents") {
+	if errors.Is(err, reason.NoSteps) {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s runs 0.1.0, which supports only whole-percent --steps, --step, --max-error, --min-requests and basic checks; upgrade it or remove the other settings", c.Target)
 	}
 	if err != nil && strings.Contains(err.Error(), `"`+comparison.Provider+`": no analysis plugin`) {

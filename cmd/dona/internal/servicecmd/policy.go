@@ -2,6 +2,7 @@ package servicecmd
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -60,7 +62,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 				}
 				switch _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); {
 				case err == nil:
-				case strings.Contains(err.Error(), "all other settings are unset"): // the request is never empty
+				case errors.Is(err, reason.NoSettings): // the request is never empty
 					return cliapp.Failf("UNIMPLEMENTED", "the host ignored these settings because it is older than this CLI")
 				default:
 					return err

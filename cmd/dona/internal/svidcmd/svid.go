@@ -158,7 +158,9 @@ With --ca-file the token is sent over TLS; always use it for a host on another m
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
 			defer cancel()
-			s, err := identity.Bootstrap(ctx, bootstrap, identity.Request{Token: text, Service: subject.service, Path: subject.path, CAFile: from.CAFile})
+			s, err := cliapp.AwaitStore(ctx, func() (*identity.SVID, error) {
+				return identity.Bootstrap(ctx, bootstrap, identity.Request{Token: text, Service: subject.service, Path: subject.path, CAFile: from.CAFile})
+			})
 			if err != nil {
 				return workload.IssueError(bootstrap, err)
 			}
@@ -196,7 +198,9 @@ must run this before the new CA is activated.`,
 				return renewExpired(ctx, a, hosts, dir, err)
 			}
 			defer func() { _ = files.Close() }()
-			s, err := identity.Renew(ctx, hosts, files)
+			s, err := cliapp.AwaitStore(ctx, func() (*identity.SVID, error) {
+				return identity.Renew(ctx, hosts, files)
+			})
 			if err != nil {
 				return workload.IssueError(hosts, err)
 			}

@@ -24,6 +24,7 @@ identity. Rate limits apply per identity. With ` + "`--dev`" + `, every caller i
 **Errors** are gRPC statuses. The message is at most 1 KiB and quotes at most 64 bytes of the request.
 Programs should read the details: ` + "`google.rpc.BadRequest`" + ` names the field,
 ` + "`google.rpc.ErrorInfo`" + ` (domain ` + "`dona`" + `) gives a reason and ` + "`google.rpc.RetryInfo`" + ` gives a delay.
+If the ErrorInfo metadata has the cause "store_unavailable", the call had no effect and you can repeat it.
 A rejected call changes nothing, unless the message reports that the outcome is unknown.
 
 Any RPC can return these errors. If several apply, the first is returned, except that a malformed
