@@ -69,9 +69,12 @@ type System struct {
 }
 
 // New creates a system that runs the programs in the given directory. If the test
-// fails, the system's directory is kept with the logs.
+// fails, the system's directory is kept with the logs. It waits while maxSystems are running.
 func New(t testing.TB, programs string) *System {
 	t.Helper()
+	if programs != "" {
+		acquireSlot(t, slotDir, maxSystems)
+	}
 	dir, err := os.MkdirTemp("", "systest") // t.TempDir is too long for Unix sockets
 	Must(t, err)
 	s := &System{t: t, dir: dir, programs: programs, env: spawn.Environ(os.Environ(), dir)}
