@@ -19,7 +19,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// A scenario is one rollout. Every scenario runs over every path.
+// A scenario is one rollout.
 type scenario struct {
 	name string
 	// rollback is part of the expected reason; empty if the canary must be promoted.
@@ -66,10 +66,9 @@ func every(period int64, f fault) fault {
 	}
 }
 
+// scenarios depend on what the caller observes, so each runs over every path.
 var scenarios = []scenario{
 	{name: "errors", rollback: "gate", canary: every(3, failing)},
-	{name: "errors, sequential gate", rollback: "fail", flags: "--gate sequential", canary: every(3, failing)},
-	{name: "errors, compared", rollback: "worse than stable", flags: "--compare-stable", canary: every(2, failing)},
 	{name: "one bad replica", rollback: "fail", flags: "--gate sequential --max-error 15", before: func(t *trial) { t.serve("v2-b", failing) }},
 	{name: "not found", rollback: "gate", flags: "--failure-status 4xx,NOT_FOUND", canary: delayed(0, errNotFound)},
 	{name: "partial hang", rollback: "built-in", canary: every(2, hanging), timeout: 3 * time.Second},
@@ -82,6 +81,27 @@ var scenarios = []scenario{
 	{name: "closed port", rollback: "gate", before: func(t *trial) { t.canary.server.Close() }},
 	{name: "failed handshake", rollback: "gate", before: func(t *trial) { t.canary.rejectTLS.Store(true) }},
 	{name: "added latency", rollback: "latency", flags: "--max-latency 400ms", canary: delayed(time.Second, nil)},
+
+	{name: "cancelling callers", calls: []callKind{plain, plain, cancelWaiting, plain, cancelReading}},
+	{name: "malformed uploads", flags: "--max-error 0", calls: []callKind{plain, plain, malformed}},
+	{name: "slower but within the limit", flags: "--max-latency 1m", canary: delayed(1500*time.Millisecond, nil)},
+	{name: "long-lived streams", flags: "--hang-after 5s", calls: []callKind{stream}},
+	{name: "graceful restarts", flags: "--max-error 0 --max-crashes 0", steps: "50:approve,100", during: func(t *trial) {
+		for range 3 {
+			t.canary.shutdown()
+			t.canary = t.serve("v2", nil)
+			time.Sleep(time.Second)
+		}
+		t.approve()
+	}},
+	{name: "shared outage", flags: "--compare-stable --max-error 20", steps: "50:approve,100", during: sharedOutage},
+}
+
+// hostScenarios test the host's decision, about calls that scenarios already makes over every
+// path. Package rollout tests the same decisions in virtual time, so each runs over one path.
+var hostScenarios = []scenario{
+	{name: "errors, sequential gate", rollback: "fail", flags: "--gate sequential", canary: every(3, failing)},
+	{name: "errors, compared", rollback: "worse than stable", flags: "--compare-stable", canary: every(2, failing)},
 	{name: "crash loop", rollback: "crashes", steps: "50:10s,100:10s", during: func(t *trial) {
 		for t.live() {
 			t.canary.disconnect() // the server stays up, so no request fails
@@ -98,21 +118,7 @@ var scenarios = []scenario{
 		t.must(err)
 		t.canary.broken.Store(true)
 	}},
-
-	{name: "cancelling callers", calls: []callKind{plain, plain, cancelWaiting, plain, cancelReading}},
-	{name: "malformed uploads", flags: "--max-error 0", calls: []callKind{plain, plain, malformed}},
 	{name: "low traffic", flags: "--min-requests 3", interval: time.Second},
-	{name: "slower but within the limit", flags: "--max-latency 1m", canary: delayed(1500*time.Millisecond, nil)},
-	{name: "long-lived streams", flags: "--hang-after 5s", calls: []callKind{stream}},
-	{name: "graceful restarts", flags: "--max-error 0 --max-crashes 0", steps: "50:approve,100", during: func(t *trial) {
-		for range 3 {
-			t.canary.shutdown()
-			t.canary = t.serve("v2", nil)
-			time.Sleep(time.Second)
-		}
-		t.approve()
-	}},
-	{name: "shared outage", flags: "--compare-stable --max-error 20", steps: "50:approve,100", during: sharedOutage},
 	{name: "shared outage at full traffic", flags: "--compare-stable --max-error 20", steps: "100:approve", during: sharedOutage},
 }
 
@@ -126,10 +132,21 @@ func sharedOutage(t *trial) {
 	t.approve()
 }
 
-var allProtocols = flag.Bool("all-protocols", false, "run each canary scenario over all of protocolPaths instead of one")
+var allProtocols = flag.Bool("all-protocols", false, "run each of scenarios over all of protocolPaths instead of one")
 
 func TestCanaryScenarios(t *testing.T) {
 	r := newRig(newSandbox(t))
+	t.Run("host", func(t *testing.T) {
+		t.Parallel()
+		var all sync.WaitGroup
+		names := slices.Sorted(maps.Keys(paths))
+		for i, sc := range hostScenarios {
+			all.Go(func() {
+				t.Run(sc.name, func(t *testing.T) { sc.run(r.newTrial(t, fmt.Sprint("host-", i)), paths[names[i%len(names)]]) })
+			})
+		}
+		all.Wait()
+	})
 	for i, sc := range scenarios {
 		t.Run(sc.name, func(t *testing.T) {
 			t.Parallel()
