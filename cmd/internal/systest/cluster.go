@@ -125,15 +125,27 @@ func (c *Cluster) Dona(command string, args ...string) ([]byte, error) {
 	return c.Run(c.Program("dona"), append(append(global, strings.Fields(command)...), args...)...)
 }
 
-// MustDona repeats an idempotent command until it succeeds, because a store call
-// can time out on a busy machine.
+// MustDona runs an idempotent command that must succeed.
 func (c *Cluster) MustDona(command string, args ...string) (out []byte) {
 	c.t.Helper()
-	Eventually(c.t, func() (err error) {
-		out, err = c.Dona(command, args...)
+	c.settle(func() (err error) {
+		out, err = c.Dona("--timeout "+Patience.String()+" "+command, args...)
 		return err
 	})
 	return out
+}
+
+// settle repeats a write whose outcome is unknown, as the error tells an operator to. Any
+// other error fails the test.
+func (c *Cluster) settle(write func() error) {
+	c.t.Helper()
+	Eventually(c.t, func() error {
+		err := write()
+		if err != nil && !strings.Contains(err.Error(), "outcome unknown") {
+			c.t.Fatal(err)
+		}
+		return err
+	})
 }
 
 // Enroll issues an identity such as svc/web with a single-use token, and returns
@@ -145,11 +157,11 @@ func (c *Cluster) Enroll(name, path string) string {
 		subject = "--service " + service
 	}
 	dir := c.Path(name + ".id")
-	Eventually(c.t, func() error {
+	c.settle(func() error {
 		var created struct{ Token string }
 		Must(c.t, json.Unmarshal(c.MustDona("--json svid token create "+subject), &created))
 		_, err := c.Run(c.Program("dona"), "svid", "issue", "--bootstrap", c.Hosts[0].Bootstrap,
-			"--ca-file", c.Bundle, "--token", created.Token, "--out", dir)
+			"--ca-file", c.Bundle, "--token", created.Token, "--out", dir, "--timeout", Patience.String())
 		return err
 	})
 	return dir

@@ -221,8 +221,16 @@ func TestFarServer(t *testing.T) {
 	proxy := redistest.StartProxy(t, server.Addr)
 	proxy.Slow(85*time.Millisecond, 0)
 	s := faultHosts(t, "redis://"+proxy.Addr, 0, 1)[0]
-	for i := range 5 {
-		redistest.Await(t, fmt.Sprint("hard write ", i), func() bool { return put(s, store.Hard, "k", fmt.Sprint(i)) == nil })
+	const writes, required = 20, 16 // a busy machine adds latency of its own
+	var failures []error
+	for i := range writes {
+		if err := put(s, store.Hard, "k", fmt.Sprint(i)); err != nil {
+			failures = append(failures, err)
+			time.Sleep(time.Second) // writes fail immediately until the store has reconnected
+		}
+	}
+	if writes-len(failures) < required {
+		t.Errorf("%d of %d writes failed: %v", len(failures), writes, failures)
 	}
 }
 

@@ -126,12 +126,15 @@ func (r *release) awaitAlarms(want ...string) {
 	})
 }
 
-// operate runs an idempotent dona command as the admin. It retries, because Redis calls
-// time out on a busy machine.
+// operate runs an idempotent dona command as the admin. It waits for a host that is still
+// starting, and repeats a write whose outcome is unknown, as the error tells an operator to.
 func (r *release) operate(line string) {
 	r.Helper()
 	r.await("dona "+line, func() (bool, any) {
-		out, err := r.command(strings.Fields("dona --identity admin " + line)...).CombinedOutput()
+		out, err := r.command(strings.Fields("dona --identity admin --timeout 90s " + line)...).CombinedOutput()
+		if err != nil && !strings.Contains(string(out), "outcome unknown") && !strings.Contains(string(out), "no host at") {
+			r.Fatalf("dona %s: %v\n%s", line, err, out)
+		}
 		return err == nil, string(out)
 	})
 }

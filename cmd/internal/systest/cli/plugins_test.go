@@ -102,10 +102,10 @@ basic_auth_users: {dona: "$2b$04$CoRrcMoAzRID2f5X2Mp1VOuSts6JcX/UVGlw8lVk2hqOZgM
       servers:
         - {url: "https://`+address+`", username: dona, password: {file: password}, ca_file: ../server.pem, cert_file: ../client.pem, key_file: ../client.key}
 `)
-	s.retry("dona plugin reload prometheus")
+	s.sh("dona plugin reload prometheus")
 	s.expectFailure(rollout+" --canary v2 --query q=0", "the server returned 401")
 	s.Write("cluster/password", "test-password\n")
-	s.retry("dona plugin reload prometheus")
+	s.sh("dona plugin reload prometheus")
 	s.expectFailure(rollout+" --canary v2 --query 'q=sum('", "parse error")
 	s.expectFailure(rollout+` --canary v2 --query q=0 --provider-config 'q={"numerator":"sum(","denominator":"none_yet"}'`, "numerator: invalid query")
 	if r := s.status().GetRollout(); r != nil {
@@ -183,7 +183,7 @@ func TestPluginLifecycleOnTwoHosts(t *testing.T) {
 
 	install("a")
 	began := time.Now()
-	s.retry("dona rollout start web --canary v2 --stable v1 --steps 40,50,100 --step 1h --provider q=metrics --max q=1 --query-interval q=2s --query-timeout q=1s --timeout 1m")
+	s.sh("dona rollout start web --canary v2 --stable v1 --steps 40,50,100 --step 1h --provider q=metrics --max q=1 --query-interval q=2s --query-timeout q=1s --timeout 1m")
 	s.awaitOutput(donaB+" rollout status web", "0 <= max 1")
 	s.awaitOutput("dona store info", "missing on "+idB)
 	s.awaitOutput("dona plugin list", idB)

@@ -45,7 +45,7 @@ require("http").createServer((request, response) => {
   response.end(version);
 }).listen(process.env.PORT, "127.0.0.1");
 `
-	releaseTemplate = "service: %s\nrollout: {auto: true, steps: [50, 100], step: 1s, max_error: 25%%, standby: 2s, hang_after: 5s}\n"
+	releaseTemplate = "service: %s\nrollout: {auto: true, steps: [%s, 100], step: 1s, max_error: 25%%, standby: 2s, hang_after: 5s}\n"
 )
 
 // releasedApps maps each service to its command.
@@ -65,6 +65,11 @@ type pipeline struct {
 	*sandbox
 	deployer string            // environment of the job's commands
 	proxies  map[string]string // by service
+}
+
+func (p *pipeline) applyTemplate(service, firstStep string) {
+	p.Helper()
+	p.sh("dona apply -f %s", p.Write(service+".yaml", fmt.Sprintf(releaseTemplate, service, firstStep)))
 }
 
 func (p *pipeline) run(name string, instances int) *version {
@@ -191,7 +196,7 @@ func TestTenReleasesNeedOnlyRunAndWatch(t *testing.T) {
 	v1 := p.release("v1")
 	p.expect(v1.watches, "v1 SERVING", 0)
 	for service := range releasedApps {
-		s.retry("dona apply -f " + s.Write(service+".yaml", fmt.Sprintf(releaseTemplate, service)))
+		p.applyTemplate(service, "50")
 		proxy := s.Address()
 		p.proxies[service] = proxy
 		s.start("proxy", "dona proxy --identity id-edge --service %s --listen %s", service, proxy)
@@ -213,19 +218,25 @@ func TestTenReleasesNeedOnlyRunAndWatch(t *testing.T) {
 	p.expect(p.run("v5-errors", 1).instances, "was rolled back; to release it again", 6)
 	p.expectServing(v4)
 
+	for service := range releasedApps {
+		p.applyTemplate(service, "{percent: 50, approve: true}") // holds v6 until v7 supersedes it
+	}
 	v6 := p.release("v6")
 	for _, watch := range v6.watches {
 		watch.WaitForOutput("-> v6")
 	}
+	for service := range releasedApps {
+		p.applyTemplate(service, "50")
+	}
 	v7 := p.release("v7")
-	p.expect(v6.watches, "v6", 7, 0) // on a slow machine, v6 is promoted before v7 starts
+	p.expect(v6.watches, "v6 was superseded", 7)
 	p.expect(v6.instances, "is retired", 0)
 	p.expectPromoted(v7, v4)
 
 	p.expectRolledBack(p.release("v8-hang"), v7, "ROLLED_BACK")
 	v9 := p.expectPromoted(p.release("v9"), v7)
 	for service := range releasedApps {
-		s.retry(fmt.Sprintf("echo '{service: %s, variant: v7}' | env %s dona apply --retry -f -", service, p.deployer))
+		s.sh("echo '{service: %s, variant: v7}' | env %s dona apply --retry -f -", service, p.deployer)
 	}
 	v7 = p.expectPromoted(p.release("v7"), v9)
 	last := p.expectPromoted(p.release("v10"), v7)

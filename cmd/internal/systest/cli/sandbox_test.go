@@ -119,18 +119,6 @@ func (s *sandbox) sh(format string, args ...any) string {
 	return string(out)
 }
 
-// retry repeats an idempotent script until it succeeds, because a store call or a plugin
-// start can time out on a busy machine.
-func (s *sandbox) retry(script string) {
-	s.Helper()
-	systest.Eventually(s, func() error {
-		if out, err := s.command(script).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w\n%s", script, err, out)
-		}
-		return nil
-	})
-}
-
 // mustPrint runs a script and checks its exit code and output.
 func (s *sandbox) mustPrint(code int, text, script string) {
 	s.Helper()
@@ -214,7 +202,7 @@ func (s *sandbox) startHost(args string) *process {
 	s.Helper()
 	p := s.start("host", "dona-host %s", args)
 	p.WaitForOutput("serving")
-	s.retry("dona services")
+	s.sh("dona services")
 	return p
 }
 

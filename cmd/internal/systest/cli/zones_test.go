@@ -63,7 +63,7 @@ func (s *sandbox) zoneTraffic(proxies map[string]string, during func()) map[stri
 func TestCallsStayInTheirZoneAndSurviveItsLoss(t *testing.T) {
 	s := newSandbox(t, "nginx")
 	host := s.startHost("--dev")
-	s.retry("dona policy set web --strategy same-zone")
+	s.sh("dona policy set web --strategy same-zone")
 	running := map[string]map[string]*process{"a": {}, "b": {}}
 	startZone := func(zone string) {
 		clear(running[zone])

@@ -71,8 +71,8 @@ func (s *shell) run(script string, code int, want string) {
 	systest.Must(s.t, s.try(script, code, want))
 }
 
-// retry repeats a script until it succeeds with a part of the output.
-func (s *shell) retry(script, want string) {
+// await polls a read-only script until it succeeds with a part of the output.
+func (s *shell) await(script, want string) {
 	s.t.Helper()
 	systest.Eventually(s.t, func() error { return s.try(script, 0, want) })
 }
@@ -111,7 +111,7 @@ func TestIntermediateCA(t *testing.T) {
 	s.run("dona svid reinstate admin/bob; dona-host operator h --name bob; dona --identity h/admin/bob svid list", 0, "local:recovery")
 	s.run("dona --identity bob services", 1, "revoked")
 	s.run("dona svid ca retire", 1, "valid until")
-	s.retry("dona svid ca retire --force", "")
+	s.run("until dona svid ca retire --force 2>error; do grep 'valid until' error || { cat error; exit 1; }; sleep 0.5; done", 0, "")
 	s.run("dona services", 0, "")
 }
 
@@ -140,7 +140,7 @@ func TestExternalIdentities(t *testing.T) {
 	s.run("dona register other --identity ns/shop/sa --variant v1 --address $HTTPS", 1, "identity")
 	s.background("dona register web --identity ns/shop/sa --variant v1 --address $HTTPS", "endpoint registered")
 	s.run("dona svid revoke spiffe://dona.local/ns/shop/sa/x", 0, "revoked")
-	s.retry("! dona status web | grep $HTTPS", "")
+	s.await("! dona status web | grep $HTTPS", "")
 }
 
 // TestReenrollment replaces the revoked identity of a workload that keeps running.
@@ -153,10 +153,10 @@ func TestReenrollment(t *testing.T) {
 	s.run(enroll+"; cp -r web stolen", 0, "")
 	s.background("dona register web --identity web --variant v1 --address $HTTPS", "endpoint registered")
 	s.run("dona svid revoke svc/web", 0, "")
-	s.retry("! dona status web | grep $HTTPS", "")
+	s.await("! dona status web | grep $HTTPS", "")
 	s.run(enroll, 1, "dona svid reinstate")
 	s.run("dona svid reinstate svc/web; "+enroll+"", 0, "")
-	s.retry("dona status web | grep $HTTPS", "")
+	s.await("dona status web | grep $HTTPS", "")
 	s.run("dona --identity stolen svid renew", 1, "revoked")
 }
 
@@ -173,7 +173,7 @@ func TestWorkloadAPI(t *testing.T) {
 	admin, web, host := agent("admin", "--path admin/bob"), agent("web", "--service web"), agent("host", "--path host/second")
 
 	s.background(web+"dona register web --variant v1 --address $HTTPS", "")
-	s.retry(""+admin+"dona status web | grep $HTTPS", "")
+	s.await(""+admin+"dona status web | grep $HTTPS", "")
 
 	address := s.System.Address()
 	second := "dona-host --identity-workload-api --data-dir second --http-listen 127.0.0.1:0 --bootstrap-listen 127.0.0.1:0 --grpc-listen " + address

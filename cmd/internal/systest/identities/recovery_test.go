@@ -57,7 +57,7 @@ func TestProgramsRecoverFromExpiry(t *testing.T) {
 	for dir, subject := range identities {
 		s.enroll(dir, subject)
 	}
-	s.retry("dona store info | grep 'svc/web has stopped renewing'", "")
+	s.await("dona store info | grep 'svc/web has stopped renewing'", "")
 	s.StopWith(syscall.SIGTERM)
 	for dir := range identities {
 		s.awaitExpiry(dir)
@@ -81,8 +81,8 @@ func TestProgramsRecoverFromExpiry(t *testing.T) {
 	for dir := range identities {
 		s.awaitValid(dir)
 	}
-	s.retry("curl -fs --noproxy '*' http://"+listen+"", "hello")
-	s.retry("! dona store info | grep 'stopped renewing'", "")
+	s.await("curl -fs --noproxy '*' http://"+listen+"", "hello")
+	s.await("! dona store info | grep 'stopped renewing'", "")
 }
 
 func TestGracePeriodExcludesRevokedAndMappedAdmins(t *testing.T) {
@@ -132,7 +132,7 @@ func TestAdoptAfterTheHostCertificateExpired(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s.enroll("web", "--service web")
 		server.Do("FLUSHALL")
-		s.retry("(dona store info || true) | grep foreign", "")
+		s.await("(dona store info || true) | grep foreign", "")
 		if restart {
 			s.Kill()
 			s.Serve()
@@ -141,7 +141,7 @@ func TestAdoptAfterTheHostCertificateExpired(t *testing.T) {
 		before := strings.Count(s.Output(), offline)
 		systest.Until(t, "three offline renewals", func() bool { return strings.Count(s.Output(), offline) >= before+3 })
 		s.run("dona store adopt --reason lost", 0, "")
-		s.retry("dona services", "")
+		s.await("dona services", "")
 		systest.Until(t, "their audit entries", func() bool { return strings.Contains(hostChain(server), `"via":"offline"`) })
 	}
 	s.background("dona svid agent --socket sock --out web", "new SVID")
@@ -161,7 +161,7 @@ func TestRenewalWithoutAReplica(t *testing.T) {
 	(&redistest.Group{}).AwaitReplicas(t, master, 1)
 	s.run("dona-host init h --redis-replicas 1 --store redis://"+master.Addr, 0, "")
 	s.Serve()
-	s.retry("token --service web", "")
+	s.run("token --service web", 0, "")
 	client := s.background("dona svid agent --socket sock --out web --token-file token", "valid until")
 	replica.Kill()
 	before := strings.Count(client.Output(), "new SVID")

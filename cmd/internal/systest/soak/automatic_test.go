@@ -19,8 +19,8 @@ var (
 	firstRelease = instance{"blog-1", "blog", "v1", "eu"}
 	nextRelease  = instance{"blog-next", "blog", "next", "eu"}
 	badRelease   = instance{"blog-bad", "blog", "bad", "eu"}
-	lastRelease  = instance{"blog-last", "blog", "last", "eu"}
-	blogReleases = []instance{firstRelease, nextRelease, badRelease, lastRelease}
+	lastReleases = []instance{{"blog-last", "blog", "last", "eu"}, {"blog-last2", "blog", "last2", "eu"}, {"blog-last3", "blog", "last3", "eu"}}
+	blogReleases = append([]instance{firstRelease, nextRelease, badRelease}, lastReleases...)
 )
 
 // hasAutomaticRollouts is false when the programs under test are too old to have them.
@@ -139,16 +139,18 @@ func (d *deployment) awaitLastRelease() {
 	if !d.await("the earlier releases of blog registered", registered) {
 		return
 	}
-	start := d.history.now()
-	d.startRelease(lastRelease)
+	start, attempts := d.history.now(), lastReleases
+	d.startRelease(attempts[0])
 	d.await("only the last release of blog runs", func() error {
 		running := d.runningReleases()
 		switch {
-		case !slices.Contains(running, lastRelease) && d.history.elapsed(start) < d.history.now()-start-time.Second:
-			return nil // on a starved machine, a rollback can be right
+		case len(attempts) > 1 && !slices.Contains(running, attempts[0]) && d.history.elapsed(start) < d.history.now()-start-time.Second:
+			// On a starved machine a rollback can be right, so the next release must be promoted.
+			start, attempts = d.history.now(), attempts[1:]
+			d.startRelease(attempts[0])
 		case len(running) > 1 && !d.history.lostData(): // the hosts cannot retire what they have forgotten
 			return fmt.Errorf("still running: %v", running)
 		}
-		return d.history.servedBy("blog", lastRelease.variant)
+		return d.history.servedBy("blog", attempts[0].variant)
 	})
 }

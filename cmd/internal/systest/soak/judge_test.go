@@ -28,6 +28,8 @@ const (
 	reconnectDeadline = 40 * time.Second
 )
 
+const starvedExcuse = "the test machine was starved"
+
 // exceptions are the failed requests that no design could avoid although an instance
 // can serve. The availability guide lists the same ones.
 var exceptions = []struct {
@@ -72,12 +74,17 @@ type verdict struct {
 	began      time.Duration
 	violations []violation
 	excused    map[string]int // failed requests, by reason
+	requests   int            // since the faults began
+	judged     int            // those that were not excused
 }
 
 // judge compares the recorded requests and rollouts with the guarantees.
 func (h *history) judge() verdict {
 	v := verdict{began: h.began, violations: slices.Clone(h.violations), excused: map[string]int{}}
 	for _, r := range h.requests {
+		if r.start >= h.began {
+			v.requests++
+		}
 		violate := func(guarantee, format string, args ...any) {
 			v.violations = append(v.violations, violation{r.start, guarantee, r.caller + " " + fmt.Sprintf(format, args...)})
 		}
@@ -101,6 +108,13 @@ func (h *history) judge() verdict {
 			v.violations = append(v.violations, violation{s.end, safety, "an acknowledged rollback was undone although stable could serve"})
 		}
 	}
+	v.judged = v.requests
+	for _, n := range v.excused {
+		v.judged -= n
+	}
+	if 3*v.judged <= v.requests || 5*v.excused[starvedExcuse] > v.requests {
+		v.violations = append(v.violations, violation{h.began, noVerdict, fmt.Sprintf("only %d of %d requests were judged", v.judged, v.requests)})
+	}
 	return v
 }
 
@@ -115,7 +129,7 @@ func (h *history) excuse(r request) string {
 		}
 	}
 	if r.timedOut && h.down(observer, r.span) {
-		return "not judged: the test machine was starved"
+		return starvedExcuse
 	}
 	return ""
 }

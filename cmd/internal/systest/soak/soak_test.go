@@ -50,6 +50,9 @@ func TestSoak(t *testing.T) {
 	}
 	dir := systest.Programs(t)
 	hasAutomaticRollouts = exec.Command(filepath.Join(dir, "dona"), "run", "--variant", "v1", "--help").Run() == nil
+	if !hasAutomaticRollouts && os.Getenv("SYSTEST_BIN") == "" {
+		t.Fatal("dona run --help failed; only the programs of an older commit may lack it")
+	}
 	// The relays of all seeds run in this process. With one thread per CPU, it would
 	// get too small a share of a busy machine and delay every store call.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
@@ -94,8 +97,9 @@ func run(t *testing.T, dir string, s scenario) {
 	stopProbes()
 
 	verdict := d.history.judge()
+	fmt.Printf("seed %d: judged %d of %d requests; excused: %v\n", s.seed, verdict.judged, verdict.requests, verdict.excused)
 	if len(verdict.violations) == 0 {
-		t.Logf("%d requests; excused: %v\n%s", len(d.history.requests), verdict.excused, d.history.timeline())
+		t.Log(d.history.timeline())
 		return
 	}
 	report := fmt.Sprintf("%s\n\n%s\n\nTimeline:\n%s", s, strings.Join(verdict.summary(), "\n"), d.history.timeline())

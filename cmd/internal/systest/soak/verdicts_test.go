@@ -88,6 +88,15 @@ func TestVerdicts(t *testing.T) {
 			h.starved(span{10 * second, 11 * second})
 			h.respond(10*second, 11*second, 504, "")
 		}, ""},
+		"starved for too long": {func(h *history) {
+			h.starved(span{10 * second, 25 * second})
+			h.respond(10*second, 25*second, 504, "")
+		}, "No verdict"},
+		"nearly everything excused": {func(h *history) {
+			h.hang(5*second, 55*second, "shop-1", "shop-2")
+			h.respond(5*second, 55*second, 503, "")
+		}, "No verdict"},
+		"no requests": {func(h *history) { h.requests = nil }, "No verdict"},
 		"no endpoint while starved": {func(h *history) {
 			h.starved(span{10 * second, 11 * second})
 			h.respond(10*second, 11*second, 503, "")
