@@ -128,24 +128,11 @@ func (c *Cluster) Dona(command string, args ...string) ([]byte, error) {
 // MustDona runs an idempotent command that must succeed.
 func (c *Cluster) MustDona(command string, args ...string) (out []byte) {
 	c.t.Helper()
-	c.settle(func() (err error) {
+	Settle(c.t, func() (err error) {
 		out, err = c.Dona("--timeout "+Patience.String()+" "+command, args...)
 		return err
 	})
 	return out
-}
-
-// settle repeats a write whose outcome is unknown, as the error tells an operator to. Any
-// other error fails the test.
-func (c *Cluster) settle(write func() error) {
-	c.t.Helper()
-	Eventually(c.t, func() error {
-		err := write()
-		if err != nil && !strings.Contains(err.Error(), "outcome unknown") {
-			c.t.Fatal(err)
-		}
-		return err
-	})
 }
 
 // Enroll issues an identity such as svc/web with a single-use token, and returns
@@ -157,7 +144,7 @@ func (c *Cluster) Enroll(name, path string) string {
 		subject = "--service " + service
 	}
 	dir := c.Path(name + ".id")
-	c.settle(func() error {
+	Settle(c.t, func() error {
 		var created struct{ Token string }
 		Must(c.t, json.Unmarshal(c.MustDona("--json svid token create "+subject), &created))
 		_, err := c.Run(c.Program("dona"), "svid", "issue", "--bootstrap", c.Hosts[0].Bootstrap,

@@ -167,6 +167,19 @@ func Eventually(t testing.TB, check func() error) {
 	}
 }
 
+// Settle repeats an idempotent write whose outcome is unknown, as that error tells an operator
+// to. A stall of two seconds can cause it. Any other error fails the test.
+func Settle(t testing.TB, write func() error) {
+	t.Helper()
+	Eventually(t, func() error {
+		err := write()
+		if err != nil && !strings.Contains(err.Error(), "outcome unknown") {
+			t.Fatal(err)
+		}
+		return err
+	})
+}
+
 // Until polls until ok returns true, as Eventually does. what
 // completes the message "waiting for".
 func Until(t testing.TB, what string, ok func() bool) {

@@ -191,7 +191,7 @@ func TestOFREPSurvivesStoreOutage(t *testing.T) {
 	s.sh("dona-host init cluster")
 	s.setenv("DONA_IDENTITY=cluster/admin/operator", "DONA_STORE=redis://"+redis.Address)
 	s.startHost("--config cluster/dona.yaml")
-	s.sh("%s", ofrepSetup+`
+	s.settle(ofrepSetup + `
 		dona flag set web secret --type bool --server-only
 		dona token create both --role evaluator --service web --service new >token`)
 	const evaluate = ofrepFlags + "/dark" + ofrepSwiss

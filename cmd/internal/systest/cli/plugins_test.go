@@ -182,8 +182,10 @@ func TestPluginLifecycleOnTwoHosts(t *testing.T) {
 	const status = "dona rollout status web"
 
 	install("a")
+	s.sh("dona plugin reset analysis/metrics") // a slow first start could outlast the host's limit for rollout start
+	s.awaitOutput("dona plugin inspect metrics --json | tr -d ' '", `"state":"ready"`)
 	began := time.Now()
-	s.sh("dona rollout start web --canary v2 --stable v1 --steps 40,50,100 --step 1h --provider q=metrics --max q=1 --query-interval q=2s --query-timeout q=1s --timeout 1m")
+	s.settle("dona rollout start web --canary v2 --stable v1 --steps 40,50,100 --step 1h --provider q=metrics --max q=1 --query-interval q=2s --query-timeout q=1s --timeout 1m")
 	s.awaitOutput(donaB+" rollout status web", "0 <= max 1")
 	s.awaitOutput("dona store info", "missing on "+idB)
 	s.awaitOutput("dona plugin list", idB)

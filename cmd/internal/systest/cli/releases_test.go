@@ -69,7 +69,7 @@ type pipeline struct {
 
 func (p *pipeline) applyTemplate(service, firstStep string) {
 	p.Helper()
-	p.sh("dona apply -f %s", p.Write(service+".yaml", fmt.Sprintf(releaseTemplate, service, firstStep)))
+	p.settle("dona apply -f " + p.Write(service+".yaml", fmt.Sprintf(releaseTemplate, service, firstStep)))
 }
 
 func (p *pipeline) run(name string, instances int) *version {
@@ -236,7 +236,7 @@ func TestTenReleasesNeedOnlyRunAndWatch(t *testing.T) {
 	p.expectRolledBack(p.release("v8-hang"), v7, "ROLLED_BACK")
 	v9 := p.expectPromoted(p.release("v9"), v7)
 	for service := range releasedApps {
-		s.sh("echo '{service: %s, variant: v7}' | env %s dona apply --retry -f -", service, p.deployer)
+		s.settle(fmt.Sprintf("echo '{service: %s, variant: v7}' | env %s dona apply --retry -f -", service, p.deployer))
 	}
 	v7 = p.expectPromoted(p.release("v7"), v9)
 	last := p.expectPromoted(p.release("v10"), v7)

@@ -119,6 +119,17 @@ func (s *sandbox) sh(format string, args ...any) string {
 	return string(out)
 }
 
+// settle runs an idempotent script with systest.Settle.
+func (s *sandbox) settle(script string) {
+	s.Helper()
+	systest.Settle(s, func() error {
+		if out, err := s.command(script).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w\n%s", script, err, out)
+		}
+		return nil
+	})
+}
+
 // mustPrint runs a script and checks its exit code and output.
 func (s *sandbox) mustPrint(code int, text, script string) {
 	s.Helper()

@@ -31,7 +31,7 @@ func TestXDS(t *testing.T) {
 	s := &xdsSite{sandbox: newSandbox(t, "redis-server", "node", "npm")}
 	commands := s.xdsCommands()
 	s.startCluster()
-	s.sh("dona policy set web --region eu")
+	s.settle("dona policy set web --region eu")
 	s.serveName(s.registry, "v1", "eu", nil)
 	s.serveName(s.registry, "v1.us", "us", nil)
 	for name, command := range commands {
@@ -130,7 +130,7 @@ func (s *xdsSite) routeByFlags() {
 func (s *xdsSite) restartHosts() {
 	s.hosts[0].signal(syscall.SIGKILL)
 	s.hosts[0].expectExit(-1)
-	s.sh("dona rollout weights web v1=100")
+	s.settle("dona rollout weights web v1=100")
 	s.converge(s.clients, "", "v1", "v2")
 	s.hosts[1].signal(syscall.SIGTERM)
 	s.hosts[1].expectExit(0)
@@ -144,7 +144,7 @@ func (s *xdsSite) restartHosts() {
 
 func (s *xdsSite) changeStrategy() {
 	s.serveName(s.registry, "v3.b", "eu", nil)
-	s.sh("dona policy set web --strategy consistent-hash")
+	s.settle("dona policy set web --strategy consistent-hash")
 	for one := range slices.Chunk(s.clients, 1) {
 		if one[0].name == legacyPython {
 			continue // the calls below show that it survives
@@ -161,7 +161,7 @@ func (s *xdsSite) changeStrategy() {
 			return sticky["v3"] > 1 && sticky["v3.b"] > 1
 		})
 	}
-	s.sh("dona rollout weights web v2=100")
+	s.settle("dona rollout weights web v2=100")
 	s.converge(s.clients, "", "v2", "v3", "v3.b")
 	s.awaitOutput("dona status web", "3 of 3 on version")
 }
@@ -176,7 +176,7 @@ func (s *xdsSite) deny() {
 		{"dona share set web --consumer shop --region eu", "v2.us"},
 		{"dona svid revoke svc/shop", denied},
 	} {
-		s.sh("%s", step[0])
+		s.settle(step[0])
 		s.converge(s.clients, "", step[1], last, "14")
 		last = step[1]
 	}
