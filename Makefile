@@ -26,6 +26,9 @@ KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
+# The first package waits for minutes. The harness limits the systems of all packages together.
+test-long: CONCURRENCY := -p 5 -parallel 4
+
 # The race detector is CPU-bound.
 race race-quick: CONCURRENCY := -p 3 -parallel 3
 
@@ -117,6 +120,14 @@ race: tools ## run the quick and the long tests with the race detector; requires
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(RACE_PKGS)
 
+# .ci/run fills the build cache for its later steps while the long tests wait.
+.PHONY: precompile
+precompile:
+	$(GO) list -export -test -deps -race $(RACE_PKGS) >/dev/null
+	$(GO) -C cmd/dona-kube list -export -test -deps ./... >/dev/null
+	$(GO) -C .ci/dist list -export -test -deps ./... >/dev/null
+	.ci/compat build
+
 .PHONY: faults
 faults: test-long ## alias for test-long
 
@@ -186,7 +197,7 @@ cover: tools ## report test coverage by package
 ERRCHECK_SINCE := 97fc0726270bc3f5eb94086b25cf68e7b26ab569
 
 .PHONY: lint
-lint: ## run gofmt, go vet, the linters in .golangci.yml, errcheck, flake8 and mypy
+lint: api-check ## run gofmt, go vet, the linters in .golangci.yml, errcheck, flake8 and mypy
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
@@ -247,6 +258,10 @@ egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium
 	@.ci/install chromium curl git node npm
 	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix examples/egress/testdata/node
 	EGRESS_CLIENTS=all $(GO) test -count=1 -run 'TestClients$$' ./examples/egress
+
+.PHONY: egress-realtime
+egress-realtime: ## test a mostly bad proxy list with the default timeouts; requires an idle machine
+	$(GO) test -v -count=1 -timeout 30m -run '^TestMostlyBadList$$' ./cmd/internal/systest/gateway -realtime 1m
 
 .PHONY: node-client
 node-client: ## test the Node.js client example against the Go SDK
