@@ -5,7 +5,7 @@ package reason
 import (
 	"cmp"
 	"errors"
-	"strings"
+	"regexp"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -28,6 +28,7 @@ const (
 	Plugin           Reason = "plugin"
 	NoSteps          Reason = "no_steps"    // an old host ignored a rollout's schedule
 	NoSettings       Reason = "no_settings" // an old host ignored every setting of a policy
+	NoCompareGate    Reason = "no_compare_gate"
 )
 
 const unaudited = "the action was not applied because its audit entry cannot be written"
@@ -36,7 +37,7 @@ const unaudited = "the action was not applied because its audit entry cannot be 
 // those releases match these texts too, so the host must keep the ones that it still sends.
 var releasedTexts = []struct {
 	code   codes.Code
-	prefix string
+	prefix string // a regular expression
 	reason Reason
 }{
 	{codes.Unavailable, "the store is unavailable", StoreUnavailable},
@@ -51,6 +52,7 @@ var releasedTexts = []struct {
 	{codes.Aborted, "the lease has ended: no heartbeat", LeaseExpired},
 	{codes.InvalidArgument, "steps has 0 percents", NoSteps},
 	{codes.InvalidArgument, "residency and all other settings are unset", NoSettings},
+	{codes.InvalidArgument, `.*"dona-compare": no analysis plugin`, NoCompareGate},
 }
 
 const causeKey = "cause"
@@ -76,7 +78,7 @@ func Of(err error) Reason {
 		return Reason(cause)
 	}
 	for _, text := range releasedTexts {
-		if s.Code() == text.code && strings.HasPrefix(s.Message(), text.prefix) {
+		if s.Code() == text.code && regexp.MustCompile("^"+text.prefix).MatchString(s.Message()) {
 			return text.reason
 		}
 	}

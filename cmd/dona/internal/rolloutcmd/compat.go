@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/inputlint"
 	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -48,7 +47,7 @@ func explainOldHost(c *cliapp.Conn, err error) error {
 	if errors.Is(err, reason.NoSteps) {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s runs 0.1.0, which supports only whole-percent --steps, --step, --max-error, --min-requests and basic checks; upgrade it or remove the other settings", c.Target)
 	}
-	if err != nil && strings.Contains(err.Error(), `"`+comparison.Provider+`": no analysis plugin`) {
+	if errors.Is(err, reason.NoCompareGate) {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s does not support --gate compare, which requires 0.4.0; upgrade the host or use --gate sequential", c.Target)
 	}
 	return err
