@@ -20,3 +20,8 @@ corrections:
     file: cmd/internal/systest/cli/lists_test.go
     old: 2, "as in CH,DE", "dona flag set web dark --require 'country in CH DE'"
     new: 0, "as in CH,DE", "dona flag set other dark --require 'country in CH DE'"
+
+  - change: "`dona-compare` is a built-in analysis plugin"
+    file: cmd/dona/internal/cli/testdata/host/plugin.txt
+    old: "available: exec, http-json"
+    new: "available: dona-compare, exec, http-json"
