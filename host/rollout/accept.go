@@ -104,7 +104,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	case phase.Live() && r.GetDeferred() != 0:
 		return precondition("variant", "is %s, whose rollback is deferred: try again when it has completed", limits.Quote(variant))
 	case len(added) == 0 && found == "":
-		return precondition("differences", "is empty, and the newest rollout found no difference in %s: name one", limits.Quote(variant))
+		return precondition("differences", "is empty, and the newest rollout found no difference in %s: name one, or use dona rollout lift after another kind of rollback", limits.Quote(variant))
 	case len(added) == 0:
 		added = []string{found}
 	}

@@ -135,6 +135,9 @@ func (s State) awaitEvidence(c Check, a comparison.Assessment, e Evidence) Check
 	case lacking > 0 && expired:
 		return c.with(Missing, "too little traffic: %s must serve %d more requests", s.Plan.Canary, lacking)
 	case !expired && s.wantsMoreEvidence(e) && evidenceGathered(a) < 1:
+		if !a.Sticky {
+			return c.waitingFor("no difference so far: %d of %d requests compared", a.Compared, wantedRequests)
+		}
 		return c.waitingFor("no difference so far: %d of %d requests and %d of %d clients compared",
 			min(a.Compared, wantedRequests), wantedRequests, min(a.ComparedClients, wantedClients), wantedClients)
 	case lacking > 0:
@@ -185,7 +188,7 @@ func (s State) retriesFullShare(t Traffic) bool {
 		failures(t.Step.Stable).value() <= s.Plan.errorLimit()/2 && latencyAt(t.Step.Stable, 50) <= 2*latencyAt(t.earlierStable, 50)
 }
 
-// promotionReason says what a promotion rests on. unverified means that nothing was measured.
+// promotionReason says what a promotion rests on. unverified means too little was measured.
 func (s State) promotionReason(e Evidence) (reason string, unverified bool) {
 	reason = "all steps completed and passed their checks"
 	gate, a := s.Plan.compareGate(), s.assessment(e)
@@ -194,6 +197,8 @@ func (s State) promotionReason(e Evidence) (reason string, unverified bool) {
 		return reason, false
 	case s.Plan.spec.GetNoTraffic() && a.Compared < s.Plan.Gate.needed() && !decidesWithoutTraffic(s.Plan.spec):
 		return "promoted on health checks alone, because no_traffic is set", true
+	case !s.Plan.spec.GetNoTraffic() && !s.gathersEvidence() && !e.fleet.stableDown && a.Compared+e.Traffic.canaryOpen.streams() < s.Plan.Gate.needed():
+		return "promoted with too little evidence: " + a.Coverage, true // an operator skipped the evidence step
 	case a.Concern != comparison.NoConcern:
 		return fmt.Sprintf("%s: %s; not proven: %s", reason, a.Coverage, e.Results[gate].Took.Detail), false
 	}

@@ -33,9 +33,10 @@ func (p Plan) hasSequential() bool {
 func (s State) explicitLimitsCheck(e Evidence) Check {
 	failed, limit := rate{e.counts().Errors, e.counts().Requests}, s.Plan.errorLimit()
 	c := Check{Name: GateName, Provider: gateProvider, Bound: "no absolute limit", Value: 100 * failed.value(), HasValue: failed.total > 0}
-	c = c.with(Pass, "%s requests failed", failed)
+	c = c.with(Pass, "no absolute limit is set; %s requests failed", failed)
 	if (s.Plan.limitsErrors() || s.inStep() && s.share() == 0) && !s.Plan.hasSequential() {
 		c.Bound = fmt.Sprintf("at most %.4g %% errors", 100*limit)
+		c.Detail = fmt.Sprintf("%s requests failed", failed)
 		switch {
 		case failed.value() <= limit:
 			c = checkRecent(c, e.Traffic, failures, limit, "failed")

@@ -16,7 +16,7 @@ import (
 
 var (
 	tableFile  = flag.String("table", "", "run the benchmark and write its Markdown table to this file")
-	traceFiles = flag.String("traces", "", "comma-separated CSV files to replay in addition to the generated traffic")
+	traceFiles = flag.String("traces", "", "comma-separated CSV files to replay instead of the generated traffic")
 	firstSeed  = flag.Uint64("seed", 1, "the benchmark's first seed")
 	runs       = flag.Int("runs", 20, "rollouts per release at 10 requests/s with sticky clients; other rows get fewer")
 )
@@ -105,9 +105,12 @@ func TestBenchmark(t *testing.T) {
 		must(t, err)
 		traces = append(traces, trace)
 	}
+	if len(traces) == 0 {
+		traces = append(traces, generate(*firstSeed))
+	}
 	table := "| Trace | Traffic | Gate | Good rolled back | Good undecided | Gross rolled back | Of those, total faults | Subtle rolled back " +
 		"| Canary requests until a gross fault is rolled back | Seconds to promote |\n" + strings.Repeat("|---", 10) + "|\n"
-	for _, trace := range append(traces, generate(*firstSeed)) {
+	for _, trace := range traces {
 		for _, row := range rows {
 			c, y := row.scenario, &tally{runs: map[string]int{}, rolledBack: map[string]int{}}
 			if c.trace = trace; c.gate == "" {

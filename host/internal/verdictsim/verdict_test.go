@@ -110,6 +110,13 @@ func TestWithoutTraffic(t *testing.T) {
 		}
 		s.expect(time.Hour, promoted, "no worse than v1")
 	})
+	scenario{}.run(t, func(t *testing.T, s *simulation) {
+		time.Sleep(2 * time.Minute)
+		_, err := s.rollouts.Control(t.Context(), "test", &donav1.ControlRolloutRequest{Service: web, Action: donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP})
+		must(t, err)
+		time.Sleep(time.Minute)
+		s.expect(0, promoted, "too little evidence.*unverified")
+	})
 	scenario{settings: func(r *donav1.StartRolloutRequest) { r.NoTraffic = true }}.run(t, func(_ *testing.T, s *simulation) {
 		time.Sleep(130 * time.Second)
 		s.expect(0, promoted, "health checks alone.*unverified")
