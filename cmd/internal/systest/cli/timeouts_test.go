@@ -40,14 +40,14 @@ func TestKillSwitchOutlastsAPauseOfRedis(t *testing.T) {
 // listener, renewal and the SDK.
 func TestCommandsWorkOverASlowLink(t *testing.T) {
 	s := newSandbox(t, "python3")
-	c := s.StartCluster("", "a")
-	slowLink := func(target string) string {
-		relay, oneWay := s.Relay(target), systest.Impairment{Delay: 300 * time.Millisecond}
+	host, front := s.startMTLSHost("api"), s.Address()
+	s.sh("dona token create ci --role viewer >token; chmod 600 token")
+	slowLink := func(variable string) string {
+		relay, oneWay := s.Relay(s.sh("printf $%s", variable)), systest.Impairment{Delay: 300 * time.Millisecond}
 		relay.Impair(oneWay, oneWay)
 		return relay.Address
 	}
-	host, front := c.Hosts[0], s.Address()
-	s.setenv("DONA_HOST="+slowLink(host.GRPC), "DONA_BOOTSTRAP="+slowLink(host.Bootstrap), "DONA_IDENTITY="+c.Admin, "DONA_CA_FILE="+c.Bundle)
+	s.setenv("DONA_HOST="+slowLink("DONA_HOST"), "DONA_BOOTSTRAP="+slowLink("DONA_BOOTSTRAP"), "DONA_CA_FILE=cluster/admin/operator/bundle.pem")
 	s.enroll("web")
 	s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
 	s.start("run", "dona run web --identity id-web --variant v1 -- python3 -m http.server -b 127.0.0.1 {port}").WaitForOutput("web v1 SERVING")
@@ -56,9 +56,9 @@ func TestCommandsWorkOverASlowLink(t *testing.T) {
 	for _, args := range []string{
 		"whoami", "status web", "plugin list", "store check", "flag set web k --type bool",
 		"apply -f " + s.Write("api.yaml", "service: api\ningress: [{host: api.test}]\n"),
-		"rollout watch web --variant v1", "attest fetch web --out report", "store backup --archive-only backup",
-		"svid renew --identity " + c.Enroll("api", "svc/api"),
-		"services --host " + slowLink(host.HTTP) + " --api-token-file " + s.Write("token", string(c.MustDona("token create ci --role viewer"))),
+		"rollout watch web --variant v1", "attest fetch web --out report", "store backup backup",
+		"svid renew --identity id-api",
+		"services --host " + slowLink("DONA_HTTP_LISTEN") + " --api-token-file token",
 	} {
 		commands = append(commands, s.start(strings.Fields(args)[0], "dona --timeout 90s %s", args))
 	}
