@@ -221,6 +221,27 @@ step("watches a rollback and opens its evidence", async () => {
   await inspect();
 });
 
+step("shows the paths of a comparison as text", async () => {
+  const json = JSON.parse(await dona("rollout report web --json"));
+  const route = `GET /${markup}`;
+  const symptoms = [{ symptom: "not-found", requests: "15", clients: ["14"] }];
+  const canary = { requests: "20", clients: "15", sticky_clients: "15", symptoms };
+  json.comparison = { all: { canary }, routes: [{ route, canary }], accepted: [`empty:${route}`] };
+  const reason = `${route} returned 404`;
+  Object.assign(json.status, {
+    state: "STATE_PROGRESSING",
+    seconds_left: 90,
+    difference: `not-found:${route}`,
+    reason,
+  });
+  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
+  await sees(/15 \(75%\) · 14 visitors/, card("Comparison").getByRole("row", { name: route }));
+  await sees(reason);
+  await sees("About 1m 30s left");
+  await inspect("comparison");
+  await page.unroute("**/GetRollout");
+});
+
 step("flips a flag without losing its rules or a concurrent edit", async () => {
   await dona(
     `flag set web banner --type string --define 'html=${markup}' --default plain --match 'country in CH and plan = pro -> html'`,

@@ -19,6 +19,7 @@ import { rolloutLink, serviceLink } from "../router";
 import { usePermissions } from "../session";
 import { RolloutActions } from "./rollout-actions";
 import { RolloutCharts } from "./rollout-charts";
+import { RolloutComparison } from "./rollout-comparison";
 
 function stepProgress(
   status: RolloutStatus,
@@ -146,6 +147,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
     <>
       <Explanation status={status} latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined} />
       <Progress detail={detail} />
+      {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
       <RolloutCharts detail={detail} />
       <Checks checks={status.analysis} />
       <Card title="Events">
@@ -190,6 +192,7 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
         status && (
           <>
             Started <Ago ms={started} />
+            {isLive(status) && status.seconds_left && ` · About ${duration(1000 * status.seconds_left)} left`}
             {ended && ` · Ran for ${duration(num(ended) - num(started))}`} · {status.id}
           </>
         )
