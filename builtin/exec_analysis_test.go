@@ -24,11 +24,12 @@ func TestAnalysisCommands(t *testing.T) {
 	dir := commandDir(t)
 	h := startHostWith(t, plugins.Options{Catalog: dir})
 	await(t, h, plugins.KindAnalysis, "exec")
+	var compared *donav1.Comparison
 	evaluate := func(ctx context.Context, bounded bool) string {
 		m, err := analysis.New(h).Evaluate(ctx, "exec", &pluginv1.EvaluateRequest{
 			Query:           &donav1.AnalysisQuery{Name: "c", MaxValue: 1, NoMaxValue: !bounded, TimeoutMs: 1_800_000},
 			CanaryAddresses: []string{"127.0.0.1:1", "[::1]:2"}, StableAddresses: []string{"127.0.0.1:3"},
-			StepStartedAt: timestamppb.New(time.Unix(1000, 0)), StepDuration: durationpb.New(time.Minute),
+			StepStartedAt: timestamppb.New(time.Unix(1000, 0)), StepDuration: durationpb.New(time.Minute), Comparison: compared,
 		})
 		return fmt.Sprintln(m.Verdict, m.Detail, err)
 	}
@@ -57,6 +58,14 @@ func TestAnalysisCommands(t *testing.T) {
 	installScript(t, dir, `echo "${DONA_CHECK_CANARY_ADDRESSES-withheld}"`, external.Command{Name: "c", Networks: loopback4})
 	if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: withheld") {
 		t.Errorf("a repeated check with endpoints outside its networks gives %s", got)
+	}
+
+	installScript(t, dir, `[ "${DONA_CHECK_COMPARISON_FILE+set}" ] && grep -o '"requests":15' "$DONA_CHECK_COMPARISON_FILE" || echo absent`, external.Command{Name: "c"})
+	for want, c := range map[string]*donav1.Comparison{"absent": nil, `"requests":15`: {All: &donav1.ComparedTraffic{Canary: &donav1.Cohort{Requests: 15}}}} {
+		compared = c
+		if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: "+want) {
+			t.Errorf("a script that reads the comparison gives %s, want %s", got, want)
+		}
 	}
 
 	// A cancelled script can clean up, and the exit code of its trap is not a pass.

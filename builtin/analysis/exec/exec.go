@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/command"
+	"github.com/dodona-project/dodona/builtin/internal/evidence"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -64,6 +65,7 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	}
 	ctx, cancel := fetch.WithTimeout(ctx, q)
 	defer cancel()
+	cmd.Comparison = evidence.Comparison(req)
 	result, err := cmd.Run(ctx, values)
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)

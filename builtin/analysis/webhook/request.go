@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/dodona-project/dodona/builtin/internal/evidence"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -21,6 +22,8 @@ type (
 		Query   queryJSON  `json:"query"`
 		Canary  windowJSON `json:"canary"`
 		Stable  windowJSON `json:"stable"`
+
+		Comparison map[string]any `json:"comparison,omitempty"` // only with the compare gate, and since the first step
 	}
 	stepJSON struct {
 		Index   uint32 `json:"index"`
@@ -62,6 +65,7 @@ func body(req *pluginv1.EvaluateRequest) ([]byte, error) {
 		Stable: windowOf(req.GetStableVariant(), req.GetStable()),
 	}
 	b.Canary.Addresses, b.Stable.Addresses = req.GetCanaryAddresses(), req.GetStableAddresses()
+	b.Comparison = evidence.Comparison(req)
 	if at := req.GetStepStartedAt(); at != nil {
 		b.Step.Started = at.AsTime().Format(time.RFC3339Nano)
 	}

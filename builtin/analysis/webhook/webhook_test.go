@@ -212,6 +212,27 @@ func TestRequest(t *testing.T) {
 }
 
 // Redirects stay on the host that was named, and keep the question.
+func TestRequestWithAComparison(t *testing.T) {
+	bodies := make(chan string, 1)
+	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		text, err := io.ReadAll(r.Body)
+		if err != nil {
+			t.Error(err)
+		}
+		bodies <- string(text)
+	}))
+	defer s.Close()
+	req := request()
+	req.Comparison = &donav1.Comparison{Routes: []*donav1.ComparedTraffic{{Route: `GET /"cart"`, Canary: &donav1.Cohort{Requests: 15}}}}
+	evaluate(t, webhook.Config{URL: s.URL}, req)
+	got := <-bodies
+	for _, want := range []string{`"comparison":{"accepted":[],`, `"route":"GET /\"cart\""`, `"requests":15,"sticky_clients":0,"symptoms":[]`} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%s is missing from %s", want, got)
+		}
+	}
+}
+
 func TestRedirects(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		t.Error("another host was asked")

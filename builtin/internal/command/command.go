@@ -5,10 +5,12 @@ package command
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,6 +51,9 @@ var safeValue = regexp.MustCompile(`^(?:[A-Za-z0-9:][A-Za-z0-9._:+-]{0,300}|\[[0
 type Command struct {
 	external.Command
 	dir *external.Dir
+
+	// Comparison, unless it is nil, is passed as the JSON file DONA_CHECK_COMPARISON_FILE.
+	Comparison map[string]any
 }
 
 // Find reads an installed command.
@@ -175,6 +180,9 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		return Result{}, err
 	}
 	defer func() { _ = os.RemoveAll(private) }()
+	if err := c.writeComparison(private, env); err != nil {
+		return Result{}, err
+	}
 	program, sealed, err := c.dir.OpenCommand(c.Command, private)
 	if err != nil {
 		return Result{}, err
@@ -195,6 +203,20 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
+}
+
+// writeComparison uses a file because the comparison can exceed the size limit of a variable.
+func (c Command) writeComparison(dir string, env map[string]string) error {
+	if c.Comparison == nil {
+		return nil
+	}
+	content, err := json.Marshal(c.Comparison)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(dir, ".dona-comparison.json")
+	env["DONA_CHECK_COMPARISON_FILE"] = path
+	return os.WriteFile(path, content, 0o600)
 }
 
 func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
