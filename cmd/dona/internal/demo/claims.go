@@ -120,7 +120,7 @@ func rolledBack(seen []sighting, reply *donav1.StatusReply, f *facts) Claim {
 	case f.ended && (since <= 0 || v3.last.After(f.rolledBack)):
 		return Claim{false, fmt.Sprintf("requests since the rollback: %d; v3 received its last request %s after the rollback", since, v3.last.Sub(f.rolledBack))}
 	}
-	return Claim{true, fmt.Sprintf("the bad canary v3 was ROLLED_BACK at %d %% after %d requests (%d returned 5xx) and quarantined; %d requests since, none to v3",
+	return Claim{true, fmt.Sprintf("the bad canary v3 was ROLLED_BACK at %d %% after %d requests (%d returned 404) and quarantined; %d requests since, none to v3",
 		steps[last.step], v3.requests, v3.errors, since)}
 }
 
@@ -137,14 +137,14 @@ func (s *stage) requests() []Claim {
 	for _, name := range []string{"v1", "v2", "v3"} {
 		served = append(served, fmt.Sprintf("%s %d", name, t.variants[name].requests))
 	}
-	text := fmt.Sprintf("failed requests: %d of %d (%s; excluding %d 5xx responses from the bad variant)",
+	text := fmt.Sprintf("failed requests: %d of %d (%s; excluding %d with status 404 from the bad variant)",
 		t.failed, t.requests, strings.Join(served, ", "), t.variants["v3"].errors)
 	if t.failed > 0 {
 		text += ": " + strings.Join(t.failures, "; ")
 	}
 	out := []Claim{{t.failed == 0 && t.requests > 0, text}}
 	if bad > 0 {
-		out = append(out, Claim{false, fmt.Sprintf("the good variants returned 5xx for %d requests", bad)})
+		out = append(out, Claim{false, fmt.Sprintf("the good variants returned an error for %d requests", bad)})
 	}
 	return out
 }

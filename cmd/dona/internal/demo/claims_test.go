@@ -113,7 +113,7 @@ func TestRolledBack(t *testing.T) {
 		ended: true, rolledBack: origin.Add(4 * time.Second), sinceRollback: 100,
 		end: totals{requests: 600, variants: map[string]tally{"v3": {requests: 10, errors: 3, last: origin.Add(2 * time.Second)}}},
 	}
-	want(t, rolledBack([]sighting{end}, reply, &good), true, "after 10 requests (3 returned 5xx) and quarantined; 500 requests since, none to v3")
+	want(t, rolledBack([]sighting{end}, reply, &good), true, "after 10 requests (3 returned 404) and quarantined; 500 requests since, none to v3")
 	want(t, rolledBack([]sighting{at(3, promotedSt, 2, 100)}, reply, &good), false, "not ROLLED_BACK")
 	heavy := end
 	heavy.canary = 10
@@ -132,9 +132,9 @@ func TestFailedRequestsAreCounted(t *testing.T) {
 	want(t, s.requests()[0], false, "failed requests: 0 of 0")
 	s.traffic.count("v1", true, origin, time.Millisecond)
 	s.traffic.count("v3", false, origin, time.Millisecond)
-	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; excluding 1 5xx")
+	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; excluding 1 with status 404")
 	s.traffic.count("v2", false, origin, time.Millisecond)
-	want(t, s.requests()[1], false, "good variants returned 5xx for 1")
+	want(t, s.requests()[1], false, "good variants returned an error for 1")
 	s.traffic.fail("v1-a: connection refused")
 	want(t, s.requests()[0], false, "failed requests: 1 of 4")
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/delay"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/console"
 )
@@ -45,7 +46,7 @@ func (s *stage) startInteractiveRollout(ctx context.Context) error {
 	}
 	if _, err := s.control.StartRollout(ctx, &donav1.StartRolloutRequest{
 		Service: service, CanaryVariant: "v4", StableVariant: "v2",
-		StepSeconds: 15, MaxErrorPercent: 5, MinRequests: 20, MaxLatencyMs: maxP95,
+		StepSeconds: 15, MaxErrorPercent: comparison.NoErrorLimit, MaxLatencyMs: maxP95, Analysis: []*donav1.AnalysisQuery{comparison.Query()},
 		Schedule: []*donav1.RolloutStep{{BasisPoints: 1000}, {BasisPoints: 2500, Approval: true}, {BasisPoints: 5000, Approval: true}, {BasisPoints: 10000}},
 	}); err != nil {
 		return err

@@ -29,7 +29,7 @@ func TestDemo(t *testing.T) {
 	if err != nil {
 		t.Fatalf("dona demo: %v\n%s\n%s", err, out, story.Bytes())
 	}
-	for _, word := range []string{"PROMOTED", "ROLLED_BACK", "HOLDING", "failed requests: 0 of ", "the signed attestation verifies", "a changed byte was detected", "all processes have exited"} {
+	for _, word := range []string{"PROMOTED", "ROLLED_BACK", "HOLDING", "returned 404 for", "failed requests: 0 of ", "the signed attestation verifies", "a changed byte was detected", "all processes have exited"} {
 		if !bytes.Contains(story.Bytes(), []byte(word)) {
 			t.Errorf("the demo does not say %q:\n%s", word, story.Bytes())
 		}

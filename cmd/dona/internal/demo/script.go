@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/host/spawn"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -22,7 +23,7 @@ const (
 	stepTime   = 4 * time.Second
 	maxP95     = 250 // milliseconds
 	perVariant = 2   // endpoints
-	badPercent = 30  // of the bad variant's answers are errors
+	badPercent = 30  // of the bad variant's responses are 404
 	// hostAway is how long the client is on its own.
 	hostAway = 3 * time.Second
 )
@@ -112,10 +113,10 @@ func (s *stage) start(ctx context.Context, canary, stable string) (string, error
 	defer cancel()
 	request := &donav1.StartRolloutRequest{
 		Service: service, CanaryVariant: canary, StableVariant: stable,
-		Steps: steps, StepSeconds: uint32(stepTime / time.Second), MaxErrorPercent: 5, MinRequests: 20,
+		Steps: steps, StepSeconds: uint32(stepTime / time.Second), MaxErrorPercent: comparison.NoErrorLimit, MinRequests: 20,
 		Analysis: []*donav1.AnalysisQuery{{
 			Name: "p95", PrometheusUrl: s.metrics.url, Query: query(canary), MaxValue: maxP95, TimeoutMs: 1000,
-		}},
+		}, comparison.Query()},
 	}
 	if _, err := s.control.StartRollout(ctx, request); err != nil {
 		return "", fmt.Errorf("rollout of %s: %w", canary, err)
@@ -150,7 +151,7 @@ func (s *stage) goodCanary(ctx context.Context) error {
 		return err
 	}
 	s.facts.good = id
-	s.story.tell("rollout of v2 through %s, %s each, at most 5 %% errors, p95 at most %d ms; v2 is not running yet", percents(), render.Seconds(stepTime), maxP95)
+	s.story.tell("rollout of v2 through %s, %s each, no worse than v1, p95 at most %d ms; v2 is not running yet", percents(), render.Seconds(stepTime), maxP95)
 	if err := s.startVariant("v2", 0); err != nil {
 		return err
 	}
@@ -267,14 +268,14 @@ func (s *stage) hostRestart(ctx context.Context) error {
 
 // badCanary rolls v3 back.
 func (s *stage) badCanary(ctx context.Context) error {
-	s.story.chapter("3. A bad canary")
+	s.story.chapter("3. A bad canary that returns no 5xx")
 	if err := s.startVariant("v3", badPercent); err != nil {
 		return err
 	}
 	if err := s.endpoints(ctx, "v3", perVariant); err != nil {
 		return err
 	}
-	s.story.tell("v3 registered %d endpoints; it fails about %d %% of its requests", perVariant, badPercent)
+	s.story.tell("v3 registered %d endpoints; it returns 404 for about %d %% of its requests, which no error rate limit would notice", perVariant, badPercent)
 	id, err := s.start(ctx, "v3", "v2")
 	if err != nil {
 		return err
@@ -296,5 +297,6 @@ func (s *stage) badCanary(ctx context.Context) error {
 	s.facts.rolledBack = time.Now()
 	s.facts.sinceRollback = s.traffic.totals().requests
 	s.story.tell("v3 is %s; quarantined: %s", render.State(reply.GetRollout().GetState()), strings.Join(reply.GetConfig().GetQuarantinedVariants(), ", "))
+	s.story.tell("reason: %s", render.Clean(reply.GetRollout().GetReason()))
 	return delay.Sleep(ctx, time.Second)
 }

@@ -19,14 +19,15 @@ import (
 
 // Variant is one process of the demo's service: some endpoints of one variant.
 type Variant struct {
-	Target       string                           // the host
-	Credentials  credentials.TransportCredentials // of connections to it; nil = plaintext
-	Service      string
-	Name         string
-	Endpoints    int
-	Region       string
-	Latency      time.Duration // of an answer, about
-	ErrorPercent int           // of the answers are 500
+	Target          string                           // the host
+	Credentials     credentials.TransportCredentials // of connections to it; nil = plaintext
+	Service         string
+	Name            string
+	Endpoints       int
+	Region          string
+	Latency         time.Duration // of an answer, about
+	ErrorPercent    int           // of the answers are 500
+	NotFoundPercent int           // of the other responses are 404
 	// Say is told in a line what goes on: who is served, or that no host has
 	// accepted the endpoints yet. It is called by one goroutine; nil = nobody is told.
 	Say func(line string)
@@ -128,7 +129,7 @@ func (v Variant) accepted(ctx context.Context, registered []*dona.Registration, 
 	return nil
 }
 
-// handler answers after about the variant's latency, some of the time with 500.
+// handler answers after about the variant's latency, some of the time with 500 or 404.
 func (v Variant) handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		wait := time.Duration(float64(v.Latency) * (0.5 + rand.Float64()))
@@ -138,6 +139,10 @@ func (v Variant) handler() http.Handler {
 		w.Header().Set("X-Variant", v.Name)
 		if rand.IntN(100) < v.ErrorPercent {
 			http.Error(w, v.Name+" failed", http.StatusInternalServerError)
+			return
+		}
+		if rand.IntN(100) < v.NotFoundPercent {
+			http.NotFound(w, r)
 			return
 		}
 		fmt.Fprintf(w, "%s of %s\n", v.Service, v.Name)

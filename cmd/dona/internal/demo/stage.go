@@ -87,14 +87,14 @@ func (s *stage) startHost(ctx context.Context) error {
 
 // startVariant starts a variant's process; its endpoints appear when they are
 // registered.
-func (s *stage) startVariant(name string, errorPercent int) error {
+func (s *stage) startVariant(name string, notFoundPercent int) error {
 	log, err := s.logFile("service-" + name)
 	if err != nil {
 		return err
 	}
 	_, err = s.spawn.Start("variant "+name, s.options.Self, []string{
 		"demo-service", "--host", s.ports.grpc, "--service", service, "--variant", name,
-		"--error-percent", fmt.Sprint(errorPercent),
+		"--not-found-percent", fmt.Sprint(notFoundPercent),
 	}, nil, log)
 	return err
 }

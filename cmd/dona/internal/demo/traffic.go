@@ -39,7 +39,7 @@ type traffic struct {
 // tally is what came of the requests to one variant.
 type tally struct {
 	requests  int
-	errors    int       // 5xx answers
+	errors    int       // responses other than 200
 	last      time.Time // when the last one was decided
 	latencies []measured
 }
@@ -98,9 +98,8 @@ func (t *traffic) one(ctx context.Context, user string) {
 		t.fail(pick.Endpoint.ID + ": " + err.Error())
 		return
 	}
-	good := code < 500
-	pick.Done(dona.Outcome{Success: good, Latency: took, Code: strconv.Itoa(code)})
-	t.count(pick.Decision.Variant, good, began, took)
+	pick.Done(dona.Outcome{Success: code < 500, Latency: took, Code: strconv.Itoa(code)})
+	t.count(pick.Decision.Variant, code == http.StatusOK, began, took)
 }
 
 func (t *traffic) send(ctx context.Context, address string) (int, error) {

@@ -28,8 +28,8 @@ func demoCommand(a *cliapp.App) *cobra.Command {
 		Use:   "demo",
 		Short: "Show canaries, faults and recovery with real processes, in under a minute",
 		Long: `Run a demo with real processes on this machine. A good canary is promoted even though
-its analysis plugin is killed, a bad canary is rolled back, and requests continue while
-the host is killed and restarted. Each outcome is checked; on failure the command
+its analysis plugin is killed, one that returns 404s is rolled back, and requests continue
+while the host is killed and restarted. Each outcome is checked; on failure the command
 prints the reasons and exits with 1. It needs no configuration, uses free ports on
 127.0.0.1 and cleans up afterwards. With --json, progress goes to stderr and the
 results to stdout.`,
@@ -91,6 +91,9 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 			if v.Endpoints < 1 || v.Endpoints > 26 || v.ErrorPercent < 0 || v.ErrorPercent > 100 {
 				return cliapp.Usagef("demo-service: the endpoint count must be between 1 and 26 and the error percentage between 0 and 100")
 			}
+			if v.NotFoundPercent < 0 || v.NotFoundPercent > 100 {
+				return cliapp.Usagef("--not-found-percent must be between 0 and 100, got %d", v.NotFoundPercent)
+			}
 			v.Target = target
 			creds, done, err := a.Credentials()
 			if err != nil {
@@ -112,5 +115,6 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 	fl.StringVar(&v.Region, "region", "", "region of the endpoints")
 	fl.DurationVar(&v.Latency, "latency", v.Latency, "approximate response latency")
 	fl.IntVar(&v.ErrorPercent, "error-percent", 0, "percentage of responses with status 500")
+	fl.IntVar(&v.NotFoundPercent, "not-found-percent", 0, "percentage of the other responses with status 404")
 	return cmd
 }
