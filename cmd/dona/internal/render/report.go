@@ -65,7 +65,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	r.fact("Reason", quote(st.GetReason()))
 	r.fact("Warning", quote(attention(st)))
 	r.fact("Difference", quote(st.GetDifference()))
-	r.fact("Accepted", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
+	r.fact("Not compared", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
 	r.fact("Rollout", quote(st.GetId()))
 	r.fact("Time", timeLeft(st))
 	if end := d.GetEndedUnixMs(); end > 0 {

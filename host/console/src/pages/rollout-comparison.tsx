@@ -42,7 +42,7 @@ export function RolloutComparison({ comparison, status }: { comparison: Comparis
           [`${status.canary_variant} (canary)`, (row) => <Observed cohort={row.canary} isWorse={isWorse(row)} />],
         ]}
       />
-      {accepted && <p class="body note">Accepted differences: {accepted.join(", ")}</p>}
+      {accepted && <p class="body note">Not compared: {accepted.join(", ")}</p>}
     </Card>
   );
 }
