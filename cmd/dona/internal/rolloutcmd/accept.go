@@ -68,23 +68,28 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		return err
 	}
 	return a.Print(st, func() []string {
-		variant, differences := cmp.Or(request.Variant, st.GetCanaryVariant()), strings.Join(request.Differences, ", ")
+		variant, rollout := cmp.Or(request.Variant, st.GetCanaryVariant()), st
+		if variant != st.GetCanaryVariant() {
+			rollout = nil
+		}
+		differences := cmp.Or(strings.Join(request.Differences, ", "), rollout.GetDifference(), "the difference")
 		var next string
 		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
-			differences, next = cmp.Or(differences, v.GetRollout().GetDifference()), afterAccepting(v)
+			next = afterAccepting(v, rollout)
 			return true, nil
 		}); err != nil {
 			next = "cannot read its state: " + err.Error()
 		}
 		return []string{
-			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(differences, "the difference"), variant)),
+			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, differences, variant)),
 			render.Clean(next),
 		}
 	})
 }
 
-// afterAccepting explains what happens to a variant next.
-func afterAccepting(v *donav1.VariantStatus) string {
+// afterAccepting explains what happens to a variant next. rollout is its latest one, or nil;
+// the status of a variant that is queued again no longer includes it.
+func afterAccepting(v *donav1.VariantStatus, rollout *donav1.RolloutStatus) string {
 	switch state, name := v.GetState(), v.GetVariant(); {
 	case state == donav1.VariantStatus_STATE_ROLLING_OUT:
 		return "its rollout continues, and everything else is still compared"
@@ -92,7 +97,7 @@ func afterAccepting(v *donav1.VariantStatus) string {
 		return name + " is still quarantined; " + render.GoBack(v)
 	case state == donav1.VariantStatus_STATE_RETIRED:
 		return name + " is retired; " + render.GoBack(v)
-	case v.GetRollout().GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK:
+	case rollout.GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK:
 		return "this applies to the next rollout of " + name
 	case v.GetAutomatic():
 		return fmt.Sprintf("the quarantine is lifted and %s is queued again; start its instances again, then run: dona rollout watch %s --variant %[1]s", name, v.GetService())
