@@ -31,7 +31,11 @@ func Mark(r Rollout) string {
 		return startupStage + gist(untimedLine(r))
 	}
 	resting := st.GetState() == donav1.RolloutStatus_STATE_PAUSED || Ended(st.GetState())
-	return fmt.Sprintf("%s %d %t\n%s", st.GetId(), st.GetStepIndex(), resting, gist(untimedLine(r)))
+	var minute uint64 // an estimate goes stale, so it is printed again every minute
+	if st.GetSecondsLeft() > 0 {
+		minute = st.GetDwellMs() / 60_000
+	}
+	return fmt.Sprintf("%s %d %t\n%d %s", st.GetId(), st.GetStepIndex(), resting, minute, gist(untimedLine(r)))
 }
 
 func variantMark(v *donav1.VariantStatus, line string) string {

@@ -123,7 +123,9 @@ func compareRows(t *table, label string, traffic *donav1.ComparedTraffic) {
 		return
 	}
 	t.add(label, "requests", fmt.Sprint(stable.GetRequests()), fmt.Sprint(canary.GetRequests()))
-	sticky := stable.GetStickyClients()+canary.GetStickyClients() > 0
+	// A client that keeps no cookies gets a new unit with every request.
+	sticky := stable.GetStickyClients()+canary.GetStickyClients() > 0 &&
+		stable.GetClients()+canary.GetClients() < stable.GetRequests()+canary.GetRequests()
 	if sticky {
 		t.add("", "visitors", fmt.Sprint(stable.GetClients()), fmt.Sprint(canary.GetClients()))
 	}

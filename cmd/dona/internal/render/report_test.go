@@ -36,16 +36,16 @@ func TestReportOfAnotherGate(t *testing.T) {
 	}
 }
 
-func TestCountdownPrintsOneLine(t *testing.T) {
+func TestCountdownPrintsALineEachMinute(t *testing.T) {
 	var printed Printed
 	var lines []string
 	for elapsed := range uint32(241) {
-		r := Rollout{Status: &donav1.RolloutStatus{State: donav1.RolloutStatus_STATE_PROGRESSING, SecondsLeft: 240 - elapsed}}
+		r := Rollout{Status: &donav1.RolloutStatus{State: donav1.RolloutStatus_STATE_PROGRESSING, SecondsLeft: 240 - elapsed, DwellMs: 1000 * uint64(elapsed)}}
 		if printed.Add(Mark(r)) {
 			lines = append(lines, Line(r))
 		}
 	}
-	if len(lines) != 1 || !strings.HasSuffix(lines[0], "; about 4 min left") {
+	if len(lines) != 4 || !strings.HasSuffix(lines[0], "; about 4 min left") {
 		t.Errorf("printed %q", lines)
 	}
 }

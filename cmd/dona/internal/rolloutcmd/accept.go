@@ -67,12 +67,20 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 	} else if err != nil {
 		return err
 	}
-	return a.Print(st, func() []string {
-		variant, rollout := cmp.Or(request.Variant, st.GetCanaryVariant()), st
-		if variant != st.GetCanaryVariant() {
-			rollout = nil
+	variant, rollout := cmp.Or(request.Variant, st.GetCanaryVariant()), st
+	if variant != st.GetCanaryVariant() {
+		rollout = nil
+	}
+	accepted := request.Differences
+	if len(accepted) == 0 && rollout.GetDifference() != "" {
+		accepted = []string{rollout.GetDifference()}
+	}
+	for _, difference := range accepted {
+		if !strings.Contains(difference, ":") {
+			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
 		}
-		differences := cmp.Or(strings.Join(request.Differences, ", "), rollout.GetDifference(), "the difference")
+	}
+	return a.Print(st, func() []string {
 		var next string
 		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
 			next = afterAccepting(v, rollout)
@@ -81,7 +89,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			next = "cannot read its state: " + err.Error()
 		}
 		return []string{
-			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, differences, variant)),
+			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)),
 			render.Clean(next),
 		}
 	})
