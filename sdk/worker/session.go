@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/internal/backoff"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -36,8 +37,11 @@ var (
 	errSilent = errors.New("timed out waiting for a snapshot")
 )
 
-// verdict says what an error of a call means, beside that it did not work.
+// verdict marks the errors that a retry cannot fix.
 func verdict(err error, registering bool) error {
+	if reason.Of(err) == reason.StaleCertificate {
+		return err // the certificate may still be renewed
+	}
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
 		return fmt.Errorf("%w: %w", errFatal, err)

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/grpc"
@@ -269,8 +270,11 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	return min(resp.MaxInFlight, uint32(s.config.MaxInFlight)), nil
 }
 
-// verdict says what an error of a call means, beside that it did not work.
+// verdict marks the errors that a retry cannot fix.
 func verdict(err error, registering bool) error {
+	if reason.Of(err) == reason.StaleCertificate {
+		return err // the certificate may still be renewed
+	}
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
 		return fmt.Errorf("%w: %w", errFatal, err)
