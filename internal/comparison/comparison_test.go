@@ -115,6 +115,17 @@ func TestMargins(t *testing.T) {
 	}
 }
 
+func TestCanaryWithoutNormalResponsesDoesNotPass(t *testing.T) {
+	r := NewRecorder(nil)
+	r.Add([]Call{call(3, "GET /", Empty)}, start)
+	for range 50 {
+		r.Add([]Call{call(1, "POST /poll", Denied), call(2, "POST /poll", Denied), call(4, "GET /", None)}, start)
+	}
+	if reply := evaluate(t, r, start); ParseAssessment(reply.State).Concern != Widespread {
+		t.Errorf("%s: %s", reply.Verdict, reply.Detail)
+	}
+}
+
 func TestNoEvidenceDoesNotPass(t *testing.T) {
 	r := NewRecorder(nil)
 	for client := range uint32(100) {

@@ -105,7 +105,9 @@ func rates(periods []*donav1.ComparedPeriod, s Symptom) (canary, baseline float6
 		worse = Redirect
 	}
 	canary, baseline = average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
-	return canary, baseline + repaired(periods, worse)
+	// Repaired failures count twice. They raise every other symptom, which the test takes for
+	// evidence, so only the margin separates a hotfix from noise.
+	return canary, baseline + repaired(periods, worse) + repaired(periods, min(s, Failure+1))
 }
 
 // repaired is how much rarer the symptoms before a limit are on the canary.

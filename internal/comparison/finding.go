@@ -42,7 +42,7 @@ const (
 	// A proof requires this many affected clients and requests.
 	minAffected         = 3
 	minAffectedRequests = 5
-	minNeverNormal      = 15 // requests; fewer than a promotion requires
+	minResponses        = 15 // for rarelyNormal; fewer than a promotion requires
 
 	// Callers that report no clients may have a few heavy ones, so their calls get wide
 	// margins: this one for failures, and nearly all requests for other symptoms.
@@ -80,7 +80,7 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 			}
 		}
 	}
-	for _, f := range []finding{neverNormal(c), slowOverall(c)} {
+	for _, f := range []finding{rarelyNormal(c), slowOverall(c)} {
 		if f.concern > worst.concern {
 			worst = f
 		}
@@ -98,20 +98,35 @@ func slowOverall(c *donav1.Comparison) finding {
 	return finding{traffic: all, symptom: Slow, concern: Possible}
 }
 
-// neverNormal suspects a canary that has given the same unusual response to every request,
-// unlike stable. Its clients may get that response anyway, but nothing shows that it works.
-func neverNormal(c *donav1.Comparison) finding {
-	canary, stable := c.GetAll().GetCanary(), c.GetAll().GetStable()
-	normal := stable.GetRequests()
-	for _, count := range stable.GetSymptoms() {
-		normal -= count.GetRequests()
+// rarelyNormal suspects a canary that has given hardly any normal response, unlike stable. Its
+// clients may get errors anyway, but nothing shows that it works.
+func rarelyNormal(c *donav1.Comparison) finding {
+	all := c.GetAll()
+	canary, ofCanary := normalResponses(all.GetCanary(), c.GetAccepted())
+	stable, ofStable := normalResponses(all.GetStable(), c.GetAccepted())
+	if ofCanary < minResponses || stable < minAffected || canary/ofCanary > (1-nearlyAll)*stable/ofStable {
+		return finding{}
 	}
-	for s := NotFound; s < Slow && normal >= minAffected; s++ {
-		if n := find(canary, s).GetRequests(); n >= minNeverNormal && n == canary.GetRequests() && !Covers(c.GetAccepted(), s.String()) {
-			return finding{traffic: c.GetAll(), symptom: s, concern: Widespread}
+	f := finding{traffic: all, concern: Widespread}
+	most := math.Inf(-1)
+	for s := NotFound; s < Slow; s++ {
+		if n := excess(all, s); n > most && !Covers(c.GetAccepted(), s.String()) {
+			f.symptom, most = s, n
 		}
 	}
-	return finding{}
+	return f
+}
+
+// normalResponses counts among the requests that did not fail. It includes slow responses.
+func normalResponses(c *donav1.Cohort, accepted []string) (normal, of float64) {
+	of = float64(c.GetRequests()) - float64(find(c, Failure).GetRequests())
+	normal = of
+	for s := NotFound; s < Slow; s++ {
+		if !Covers(accepted, s.String()) {
+			normal -= float64(find(c, s).GetRequests())
+		}
+	}
+	return normal, of
 }
 
 func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding {
