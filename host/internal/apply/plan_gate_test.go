@@ -51,7 +51,7 @@ func TestFileWithoutAGate(t *testing.T) {
 		{"sequential", "", "gate: threshold, ", "gate: compare is recommended"},
 		{"sequential", own, "", ""},
 	} {
-		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: withRollout(c.keys)}}, nil)
+		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: withRollout(c.keys)}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -52,7 +52,7 @@ func (h recordingHost) StartRollout(ctx context.Context, r *donav1.StartRolloutR
 
 func parseTemplate(t *testing.T, yaml string) *donav1.StartRolloutRequest {
 	t.Helper()
-	docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: yaml}}, nil)
+	docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: yaml}})
 	if err != nil || len(problemsOf(docs)) > 0 {
 		t.Fatalf("%v %v in\n%s", err, problemsOf(docs), yaml)
 	}

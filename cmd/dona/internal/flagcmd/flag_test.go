@@ -64,7 +64,7 @@ func TestParseMatch(t *testing.T) {
 		"age num-ge 18 -> v2":            rule("age", donav1.TargetingRule_OPERATOR_NUM_GE, "v2", "18"),
 		`name in "a,b","x -> y","" -> v`: rule("name", donav1.TargetingRule_OPERATOR_IN, "v", "a,b", "x -> y", ""),
 		"ip CIDR 10.0.0.0/8 -> inside":   rule("ip", donav1.TargetingRule_OPERATOR_CIDR, "inside", "10.0.0.0/8"),
-		`plan in "gold plan" -> v2`:      rule("plan", donav1.TargetingRule_OPERATOR_IN, "v2", "gold plan"),
+		"plan in gold plan -> v2":        rule("plan", donav1.TargetingRule_OPERATOR_IN, "v2", "gold plan"),
 	} {
 		got, err := flagrule.Parse(text)
 		if err != nil || !proto.Equal(got, want) {
@@ -72,8 +72,7 @@ func TestParseMatch(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "country", "country in", "country in CH", "country in CH ->", "country in ,CH -> v2",
-		"country in CH,, -> v2", `country in "CH -> v2`, `country in "CH" "DE" -> v2`, "country unspecified CH -> v2", "-> v2",
-		"plan in gold plan -> v2"} {
+		"country in CH,, -> v2", `country in "CH -> v2`, `country in "CH" "DE" -> v2`, "country unspecified CH -> v2", "-> v2"} {
 		if got, err := flagrule.Parse(text); err == nil {
 			t.Errorf("%q is read as %v", text, got)
 		}

@@ -9,6 +9,7 @@ from django.core.wsgi import get_wsgi_application
 FAULT = os.environ.get("FAULT", "")
 # Only the setup may create the file, so moving it away makes the database unavailable.
 MODE = "rwc" if __name__ == "__main__" else "rw"
+DATABASE = f"file:{os.environ['DATABASE']}?mode={MODE}"
 
 settings.configure(
     SECRET_KEY="only for this test",
@@ -17,7 +18,7 @@ settings.configure(
     # The default handler renders a report of every error, which overloads a small machine.
     LOGGING={"version": 1, "loggers": {"django": {"level": "CRITICAL"}}},
     LOGIN_URL="/login",
-    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": f"file:{os.environ['DATABASE']}?mode={MODE}"}},
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": DATABASE}},
     INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
     SESSION_ENGINE="django.contrib.sessions.backends.signed_cookies",
     MIDDLEWARE=[
@@ -29,12 +30,12 @@ settings.configure(
 application = get_wsgi_application()
 
 # These imports require the settings.
-from django.contrib.auth.decorators import login_required
-from django.db import connection, models
-from django.http import HttpResponse
-from django.shortcuts import get_object_or_404
-from django.urls import path
-from django.utils.html import format_html_join
+from django.contrib.auth.decorators import login_required  # noqa: E402
+from django.db import connection, models  # noqa: E402
+from django.http import HttpResponse  # noqa: E402
+from django.shortcuts import get_object_or_404  # noqa: E402
+from django.urls import path  # noqa: E402
+from django.utils.html import format_html_join  # noqa: E402
 
 
 class Product(models.Model):
@@ -45,7 +46,8 @@ class Product(models.Model):
 
 
 def listing(products):
-    return HttpResponse("<h1>Shop</h1>" + format_html_join("", "<p>{}</p>", ([p.name] for p in products)))
+    items = format_html_join("", "<p>{}</p>", ([p.name] for p in products))
+    return HttpResponse("<h1>Shop</h1>" + items)
 
 
 def home(request):
