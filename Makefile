@@ -26,9 +26,6 @@ KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
-# The first package waits for minutes. The harness limits the systems of all packages together.
-test-long: CONCURRENCY := -p 5 -parallel 4
-
 # The race detector is CPU-bound.
 race race-quick: CONCURRENCY := -p 3 -parallel 3
 

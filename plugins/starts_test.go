@@ -14,6 +14,11 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+type badStart struct {
+	behaviour, state string
+	words            []string // in the reason
+}
+
 // Every start that must fail, all at once: each is refused with its reason, and
 // nothing half-started takes calls. A handshake alone is no start.
 func TestG8BadStarts(t *testing.T) {
@@ -21,11 +26,7 @@ func TestG8BadStarts(t *testing.T) {
 		t.Skip("long test")
 	}
 	beside(t)
-	const clock = 4 * time.Second // of each step
-	bad := []struct {
-		behaviour, state string
-		words            []string // in the reason
-	}{
+	bad := []badStart{
 		{"exit", "quarantined", []string{"the process printed no handshake line", "exit code 0"}},
 		{"crash", "quarantined", []string{"exit code 3", "attempt 1 failed"}},
 		{"words", "quarantined", []string{"exit code 3", "configuration file missing"}},
@@ -48,6 +49,20 @@ func TestG8BadStarts(t *testing.T) {
 		{"deep-schema", "rejected", []string{"more than 64 levels"}},
 		{"health-silent", "quarantined", []string{"no health report within 4s"}},
 	}
+	// Only the plugins that hang get a limit that a busy machine could reach.
+	hangs := func(b badStart) bool {
+		return strings.Contains(b.behaviour, "silent") || strings.HasPrefix(b.behaviour, "not-")
+	}
+	t.Run("hanging", func(t *testing.T) {
+		checkBadStarts(t, 4*time.Second, slices.DeleteFunc(slices.Clone(bad), func(b badStart) bool { return !hangs(b) }), plugins.EventQuarantine)
+	})
+	t.Run("failing", func(t *testing.T) {
+		checkBadStarts(t, time.Minute, slices.DeleteFunc(bad, hangs), plugins.EventQuarantine, plugins.EventReject)
+	})
+}
+
+// checkBadStarts gives each stage of a start the time limit clock.
+func checkBadStarts(t *testing.T, clock time.Duration, bad []badStart, events ...plugins.EventKind) {
 	c := cast{}
 	for _, b := range bad {
 		c[b.behaviour] = b.behaviour
@@ -65,7 +80,7 @@ func TestG8BadStarts(t *testing.T) {
 		over := func(p *donav1.PluginStatus) bool { return p.GetState() == "rejected" || p.GetState() == "quarantined" }
 		p := s.until(b.behaviour, b.state, over)
 		for p.GetStarts() < 10 && strings.Contains(p.GetReason(), "no handshake within") && !slices.Contains([]string{"silent", "not-accepting"}, b.behaviour) {
-			// Twenty starts at once take longer than that on a busy machine.
+			// Concurrent starts can take longer than that on a busy machine.
 			starts := p.GetStarts()
 			if err := s.Reset(plugins.KindAnalysis, b.behaviour); err != nil {
 				t.Fatal(err)
@@ -90,7 +105,7 @@ func TestG8BadStarts(t *testing.T) {
 		}
 		s.until(b.behaviour, "started again", func(q *donav1.PluginStatus) bool { return q.GetStarts() > p.GetStarts() })
 	}
-	for _, kind := range []plugins.EventKind{plugins.EventQuarantine, plugins.EventReject} {
+	for _, kind := range events {
 		waitEvent(t, s.events, kind)
 	}
 	// The host stops while most of them are starting.
