@@ -182,6 +182,8 @@ func (c *Controller) VariantStatus(tx store.ReadTx, service, variant string) (*d
 		st.State, st.Reason = donav1.VariantStatus_STATE_UNKNOWN, "it has no healthy endpoint and no rollout"
 	case v.GetStage() == waiting:
 		l.describeWaiting(v, st)
+	case l.rollingOut() && l.rollout.GetSpec().GetStableVariant() == variant:
+		st.State, st.Reason = donav1.VariantStatus_STATE_HELD, "the canary has all traffic, which returns to this variant if it is rolled back"
 	default:
 		st.State, st.Reason = donav1.VariantStatus_STATE_HELD, cmp.Or(v.GetReason(), "no rollout is planned: start one with dona apply or dona rollout start")
 		if c.o.CheckIdle != nil && st.Outcome == noOutcome && refusal.Is(c.o.CheckIdle(tx, service), refusal.Precondition) {

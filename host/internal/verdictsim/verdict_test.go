@@ -157,6 +157,19 @@ func TestHealthChecksFail(t *testing.T) {
 	}
 }
 
+func TestStableStatusDuringTheLastStep(t *testing.T) {
+	scenario{settings: func(r *donav1.StartRolloutRequest) { r.Schedule = r.Schedule[3:] }}.run(t, func(t *testing.T, s *simulation) {
+		s.replay(5 * time.Second)
+		must(t, s.store.View(t.Context(), func(tx store.ReadTx) error {
+			status, err := s.rollouts.VariantStatus(tx, web, stable)
+			if !strings.Contains(status.GetReason(), "the canary has all traffic") {
+				t.Errorf("got %v", status)
+			}
+			return err
+		}))
+	})
+}
+
 func TestFaultOnlyUnderFullLoad(t *testing.T) {
 	scenario{}.run(t, func(_ *testing.T, s *simulation) {
 		s.release.respond = onCanary(func(x *exchange) { x.failIf(s.latest().NextPercent == 100 && x.dice < 0.5) })
