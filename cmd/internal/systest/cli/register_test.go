@@ -52,7 +52,8 @@ func TestRegisterFollowsHealthAcrossHostOutages(t *testing.T) {
 	p := s.start("register", "dona register web --variant v1 --region eu --address %s --health /healthz --health-interval 100ms", app)
 	p.WaitForOutput("status 503")
 	host := s.startHost("--dev")
-	s.expectEndpoints(0, 1) // it only reports why the check fails
+	s.expectStarting(1) // it only reports why the check fails
+	s.expectEndpoints(0, 0)
 	if got := s.status().GetConfig().GetLastResort().GetEndpoints(); len(got) > 0 {
 		t.Fatalf("a last resort before it was healthy: %v", got)
 	}

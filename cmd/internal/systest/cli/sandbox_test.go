@@ -276,3 +276,9 @@ func (s *sandbox) expectEndpoints(serving, withdrawn int) {
 		return st != nil && count[true] == serving && count[false] == withdrawn
 	})
 }
+
+// expectStarting waits for n processes that have not passed a health check yet.
+func (s *sandbox) expectStarting(n int) {
+	s.Helper()
+	systest.Until(s, fmt.Sprint(n, " starting endpoints"), func() bool { return len(s.status().GetStartingEndpoints()) == n })
+}

@@ -25,3 +25,12 @@ corrections:
     file: cmd/dona/internal/cli/testdata/host/plugin.txt
     old: "available: exec, http-json"
     new: "available: dona-compare, exec, http-json"
+
+  - change: are in `starting_endpoints` of the status
+    file: cmd/internal/systest/cli/register_test.go
+    old: s.expectEndpoints(0, 1) //
+    new: s.expectEndpoints(0, 0) //
+  - change: are in `starting_endpoints` of the status
+    file: cmd/internal/systest/cli/run_test.go
+    old: s.expectEndpoints(1, 1)
+    new: s.expectEndpoints(1, 0)
