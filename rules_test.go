@@ -181,6 +181,15 @@ func TestOnlyTheHostLinksRedis(t *testing.T) {
 	}
 }
 
+func TestSDKLinksNoHostDependencies(t *testing.T) {
+	deps := output(t, "go", "list", "-deps", "./sdk/dona")
+	for _, unwanted := range []string{"/sdk/shared/backend", "/proto/state/", "/proto/plugin/"} {
+		if strings.Contains(deps, module+unwanted) {
+			t.Errorf("the SDK depends on %s, which applications would have to download and link", unwanted)
+		}
+	}
+}
+
 func TestEveryPackageHasOneDoc(t *testing.T) {
 	for dir, p := range packages(t) {
 		if strings.HasPrefix(dir, "proto/") || dir == "." {

@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/inputlint"
+	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -161,7 +161,7 @@ func checkWhen(at string, q *donav1.AnalysisQuery) error {
 
 func checkPlaceholders(at string, q *donav1.AnalysisQuery) error {
 	values := backend.Placeholders(nil, time.Time{})
-	if _, err := backend.Expand(q.GetQuery(), values, nil); err != nil && inputlint.RejectsUnknownPlaceholders(q.GetProvider()) {
+	if _, err := backend.Expand(q.GetQuery(), values, nil); err != nil && querylint.RejectsUnknownPlaceholders(q.GetProvider()) {
 		return refusal.Field(at+".query", "has an %v", err)
 	}
 	for _, key := range []string{"numerator", "denominator"} {

@@ -1,4 +1,4 @@
-// Package inputlint finds likely mistakes in flag rules and rollout checks. The rule parser, the
+// Package inputlint finds likely mistakes in flag rules. The rule parser, the
 // host and the CLI call it. Input that can work as written gets a warning, never an error.
 package inputlint
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/internal/inputlint"
+	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
@@ -32,6 +33,6 @@ func (p *plan) lintRules(key string, file strict.Value) {
 
 func (p *plan) lintChecks() {
 	for _, q := range p.doc.rollout.GetAnalysis() {
-		p.suspect(inputlint.CheckWarning(q), "rollout")
+		p.suspect(querylint.CheckWarning(q), "rollout")
 	}
 }

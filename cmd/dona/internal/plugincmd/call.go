@@ -15,7 +15,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/inputlint"
+	"github.com/dodona-project/dodona/internal/querylint"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -72,7 +72,7 @@ the call. Exits with 1 unless the result is PASS or SUCCESS.
 			}
 			c.evaluate.CanaryAddresses = strings.Fields(c.check.EndpointAddress)
 			if q.Query, err = backend.Expand(q.Query, backend.Placeholders(c.evaluate, time.Now()), nil); err != nil {
-				if inputlint.RejectsUnknownPlaceholders(strings.TrimPrefix(args[0], "analysis/")) {
+				if querylint.RejectsUnknownPlaceholders(strings.TrimPrefix(args[0], "analysis/")) {
 					return cliapp.Usagef("--query has an %v", err)
 				}
 				a.Warnf("--query has an %v", err)

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/inputlint"
+	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -66,7 +66,7 @@ func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
 		config := q.GetConfig().GetFields()
 		text := q.GetQuery() + config["numerator"].GetStringValue() + config["denominator"].GetStringValue()
 		expanded, err := backend.Expand(text, backend.Placeholders(nil, time.Now()), nil)
-		used["placeholders"] = used["placeholders"] || expanded != text || err != nil && inputlint.RejectsUnknownPlaceholders(q.GetProvider())
+		used["placeholders"] = used["placeholders"] || expanded != text || err != nil && querylint.RejectsUnknownPlaceholders(q.GetProvider())
 		used["--when"] = used["--when"] || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED
 		used["--advisory"] = used["--advisory"] || q.GetAdvisory()
 	}
@@ -104,7 +104,7 @@ func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutReques
 // warnAboutChecks reports likely mistakes in the checks of r.
 func warnAboutChecks(a *cliapp.App, r *donav1.StartRolloutRequest) {
 	for _, q := range r.GetAnalysis() {
-		if warning := inputlint.CheckWarning(q); warning != "" {
+		if warning := querylint.CheckWarning(q); warning != "" {
 			a.Warnf("%s", warning)
 		}
 	}

@@ -1,4 +1,6 @@
-package inputlint
+// Package querylint finds likely mistakes in the placeholders of rollout checks, for the host and
+// the CLI. It is separate from inputlint, because the SDK must not import package backend.
+package querylint
 
 import (
 	"cmp"
