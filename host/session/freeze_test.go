@@ -400,3 +400,29 @@ func TestSilentHost(t *testing.T) {
 		time.Sleep(beat)
 	})
 }
+
+// No host can record that it is alive while the store is unavailable.
+func TestStoreOutageIsNotAHostsSilence(t *testing.T) {
+	bubble(t, func(r *rig) {
+		frozen, other := r.beside("b"), r.beside("c")
+		r.stop()
+		if _, err := frozen.Register(r.Context(), session.Registration{Scope: "checkout", ID: "e", Payload: &donav1.EndpointHeartbeat{}}); err != nil {
+			r.Fatal(err)
+		}
+		sweep := func(ctx context.Context, host *session.Registry, d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(beat / 4) {
+				if err := host.Sweep(ctx); (err == nil) != (ctx.Err() == nil) {
+					r.Fatalf("sweep: %v", err)
+				}
+			}
+		}
+		sweep(r.Context(), frozen, beat/4)
+		unavailable, cancel := context.WithCancel(r.Context())
+		cancel()
+		sweep(unavailable, other, 3*ttl)
+		sweep(r.Context(), other, 3*ttl)
+		r.want(1, "three lease times after the outage")
+		sweep(r.Context(), other, 3*ttl)
+		r.want(0, "when the host stays silent")
+	})
+}

@@ -81,11 +81,14 @@ type Registry struct {
 	steady  SteadyPlane // plane, if it is one
 	inputs  inputs
 
-	seen     atomic.Int64  // store clock of the sweep's last progress, in ms; a gap means a pause
-	first    atomic.Uint64 // Info().First of the store at the last sweep
-	signed   int64         // store clock of the last sign, in ms; the sweep's
-	started  atomic.Bool
-	draining atomic.Bool
+	seen   atomic.Int64  // store clock of the sweep's last progress, in ms; a gap means a pause
+	first  atomic.Uint64 // Info().First of the store at the last sweep
+	signed int64         // store clock of the last sign, in ms; the sweep's
+
+	storeDown atomic.Bool  // the last sweep could not read the store
+	storeBack atomic.Int64 // store clock, in ms, when a sweep could read it again
+	started   atomic.Bool
+	draining  atomic.Bool
 
 	failingSince time.Time   // start of the current run of failed sweeps; used only by Run
 	evicted      atomic.Bool // streams were ended during the current store outage

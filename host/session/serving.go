@@ -58,7 +58,8 @@ func (r *Registry) ours(tx store.ReadTx, leases []*statev1.Lease, now int64) (ou
 			if err != nil {
 				return nil, err
 			}
-			theirs = version != 0 && now-s.GetSeenMs() <= silentTTLs*r.rules.TTL().Milliseconds()
+			// The host could not have signed during a store outage.
+			theirs = version != 0 && now-max(s.GetSeenMs(), r.storeBack.Load()) <= silentTTLs*r.rules.TTL().Milliseconds()
 			looked[l.GetHost()] = theirs
 		}
 		if !theirs {

@@ -126,8 +126,10 @@ func (r *Registry) Sweep(ctx context.Context) error {
 		over, err = r.thawed(tx, now)
 		return err
 	})
-	if err != nil {
+	if wasDown := r.storeDown.Swap(err != nil); err != nil {
 		return err
+	} else if wasDown {
+		r.storeBack.Store(now)
 	}
 	if err := r.sign(ctx, now); err != nil {
 		return err
