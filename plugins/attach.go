@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
@@ -58,6 +59,12 @@ func (g *generation) gone() <-chan struct{} {
 // exit is how the process ended. That of one which is not the host's is not known.
 func (g *generation) exit() runner.Exit {
 	if p := g.process.Load(); p != nil {
+		// The status is known only once the process's children are gone, which can outlast
+		// killWait on a busy machine. Until then it reads as exit code 0.
+		select {
+		case <-p.Done():
+		case <-time.After(10 * killWait):
+		}
 		return p.Exit()
 	}
 	return runner.Exit{Code: -1, ByHost: true}
