@@ -26,6 +26,9 @@ KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-
 TESTFLAGS ?= $(CONCURRENCY)
 CONCURRENCY := -p 4 -parallel 4
 
+# The long tests of three packages keep two cores busy.
+test-long: CONCURRENCY := -p 3 -parallel 4
+
 # The race detector is CPU-bound.
 race race-quick: CONCURRENCY := -p 3 -parallel 3
 
