@@ -6961,11 +6961,508 @@ func (x *AttestationReply) GetOmitted() string {
 	return ""
 }
 
+// What callers observed of the canary and of stable during a rollout with the compare gate.
+// Busy callers report a random sample, so the counts can be lower than the real traffic.
+type Comparison struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	All    *ComparedTraffic       `protobuf:"bytes,1,opt,name=all,proto3" json:"all,omitempty"`       // since the first step
+	Routes []*ComparedTraffic     `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"` // up to 32 routes that many clients have used, busiest first
+	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // about the last minute of the step; at first, only a period at 100% is listed
+	// Calls from xDS clients and from callers up to 0.3.0, which report no clients, paths or
+	// response lengths. They are not included in all.
+	Unidentified  *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
+	Cold          bool             `protobuf:"varint,5,opt,name=cold,proto3" json:"cold,omitempty"`        // the canary has only just started to serve
+	Accepted      []string         `protobuf:"bytes,6,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not counted, as SYMPTOM or SYMPTOM:ROUTE
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Comparison) Reset() {
+	*x = Comparison{}
+	mi := &file_dona_v1_control_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Comparison) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Comparison) ProtoMessage() {}
+
+func (x *Comparison) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
+func (*Comparison) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *Comparison) GetAll() *ComparedTraffic {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
+func (x *Comparison) GetRoutes() []*ComparedTraffic {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *Comparison) GetRecent() *ComparedTraffic {
+	if x != nil {
+		return x.Recent
+	}
+	return nil
+}
+
+func (x *Comparison) GetUnidentified() *ComparedTraffic {
+	if x != nil {
+		return x.Unidentified
+	}
+	return nil
+}
+
+func (x *Comparison) GetCold() bool {
+	if x != nil {
+		return x.Cold
+	}
+	return false
+}
+
+func (x *Comparison) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
+// The calls of one route, or of the whole service.
+type ComparedTraffic struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Route  string                 `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`   // such as "GET /orders/*"; empty for the whole service
+	Canary *Cohort                `protobuf:"bytes,2,opt,name=canary,proto3" json:"canary,omitempty"` // totals, for display
+	Stable *Cohort                `protobuf:"bytes,3,opt,name=stable,proto3" json:"stable,omitempty"`
+	// Compare the variants within each period. Totals can mislead, because the canary's share
+	// grows while the traffic changes.
+	Periods       []*ComparedPeriod `protobuf:"bytes,4,rep,name=periods,proto3" json:"periods,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparedTraffic) Reset() {
+	*x = ComparedTraffic{}
+	mi := &file_dona_v1_control_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparedTraffic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparedTraffic) ProtoMessage() {}
+
+func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
+func (*ComparedTraffic) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *ComparedTraffic) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *ComparedTraffic) GetCanary() *Cohort {
+	if x != nil {
+		return x.Canary
+	}
+	return nil
+}
+
+func (x *ComparedTraffic) GetStable() *Cohort {
+	if x != nil {
+		return x.Stable
+	}
+	return nil
+}
+
+func (x *ComparedTraffic) GetPeriods() []*ComparedPeriod {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
+// The calls that were assigned at random with the same canary share.
+type ComparedPeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // the share that callers applied, in 0.01%
+	Cold          bool                   `protobuf:"varint,2,opt,name=cold,proto3" json:"cold,omitempty"`                                  // the canary had only just started to serve
+	Canary        *Cohort                `protobuf:"bytes,3,opt,name=canary,proto3" json:"canary,omitempty"`
+	Stable        *Cohort                `protobuf:"bytes,4,opt,name=stable,proto3" json:"stable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparedPeriod) Reset() {
+	*x = ComparedPeriod{}
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparedPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparedPeriod) ProtoMessage() {}
+
+func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
+func (*ComparedPeriod) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *ComparedPeriod) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
+func (x *ComparedPeriod) GetCold() bool {
+	if x != nil {
+		return x.Cold
+	}
+	return false
+}
+
+func (x *ComparedPeriod) GetCanary() *Cohort {
+	if x != nil {
+		return x.Canary
+	}
+	return nil
+}
+
+func (x *ComparedPeriod) GetStable() *Cohort {
+	if x != nil {
+		return x.Stable
+	}
+	return nil
+}
+
+// The clients that were assigned to one variant.
+type Cohort struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Requests uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
+	// Distinct units, plus one for each request without a unit. A unit counts again after the
+	// rollout draws new cohorts. If there are thousands of units, only a sample is counted.
+	Clients       uint64          `protobuf:"varint,2,opt,name=clients,proto3" json:"clients,omitempty"`
+	StickyClients uint64          `protobuf:"varint,3,opt,name=sticky_clients,json=stickyClients,proto3" json:"sticky_clients,omitempty"` // the units among clients
+	Symptoms      []*SymptomCount `protobuf:"bytes,4,rep,name=symptoms,proto3" json:"symptoms,omitempty"`                                 // only those that occurred
+	P50Us         uint64          `protobuf:"varint,5,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`                         // latency of normal responses, in totals only; 0 = not measured
+	P90Us         uint64          `protobuf:"varint,6,opt,name=p90_us,json=p90Us,proto3" json:"p90_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cohort) Reset() {
+	*x = Cohort{}
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cohort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cohort) ProtoMessage() {}
+
+func (x *Cohort) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
+func (*Cohort) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *Cohort) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *Cohort) GetClients() uint64 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
+func (x *Cohort) GetStickyClients() uint64 {
+	if x != nil {
+		return x.StickyClients
+	}
+	return 0
+}
+
+func (x *Cohort) GetSymptoms() []*SymptomCount {
+	if x != nil {
+		return x.Symptoms
+	}
+	return nil
+}
+
+func (x *Cohort) GetP50Us() uint64 {
+	if x != nil {
+		return x.P50Us
+	}
+	return 0
+}
+
+func (x *Cohort) GetP90Us() uint64 {
+	if x != nil {
+		return x.P90Us
+	}
+	return 0
+}
+
+type SymptomCount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One of failure, not-found, client-error, denied, redirect-loop, redirect, empty and slow.
+	// A request has at most one symptom.
+	Symptom  string `protobuf:"bytes,1,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Requests uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
+	// Clients with the symptom in any request, and in at least 1/64, 1/8 and 1/2 of their
+	// requests. A period omits those in earlier_clients.
+	Clients []uint64 `protobuf:"varint,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`
+	// Clients of this period that had already reached each of those levels in an earlier one.
+	EarlierClients []uint64 `protobuf:"varint,4,rep,packed,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
+	ClientRates    float64  `protobuf:"fixed64,5,opt,name=client_rates,json=clientRates,proto3" json:"client_rates,omitempty"` // the sum of each client's rate; divide by Cohort.clients for the mean
+	Code           string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                    // the latest status with this symptom, in totals only
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SymptomCount) Reset() {
+	*x = SymptomCount{}
+	mi := &file_dona_v1_control_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SymptomCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SymptomCount) ProtoMessage() {}
+
+func (x *SymptomCount) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
+func (*SymptomCount) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *SymptomCount) GetSymptom() string {
+	if x != nil {
+		return x.Symptom
+	}
+	return ""
+}
+
+func (x *SymptomCount) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *SymptomCount) GetClients() []uint64 {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *SymptomCount) GetEarlierClients() []uint64 {
+	if x != nil {
+		return x.EarlierClients
+	}
+	return nil
+}
+
+func (x *SymptomCount) GetClientRates() float64 {
+	if x != nil {
+		return x.ClientRates
+	}
+	return 0
+}
+
+func (x *SymptomCount) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+// The details of a call that a caller selected for the compare gate.
+type CallSample struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`    // the canary's chance of being assigned this call, in 0.01%
+	Client        uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`                                // a hash of VariantWeight.sample_key and the unit; 0 = no unit
+	Route         string                 `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`                                    // the method and the path without its IDs, or a gRPC method; at most 128 bytes
+	Pinned        bool                   `protobuf:"varint,4,opt,name=pinned,proto3" json:"pinned,omitempty"`                                 // assigned to the other variant, but served by the variant of its page
+	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                   // status 200 without a body
+	RedirectLoop  bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"` // a redirect to the request's own path
+	ForeignAsset  bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"` // a 404 for a hashed file that may belong to the other variant
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallSample) Reset() {
+	*x = CallSample{}
+	mi := &file_dona_v1_control_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallSample) ProtoMessage() {}
+
+func (x *CallSample) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
+func (*CallSample) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *CallSample) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
+func (x *CallSample) GetClient() uint32 {
+	if x != nil {
+		return x.Client
+	}
+	return 0
+}
+
+func (x *CallSample) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *CallSample) GetPinned() bool {
+	if x != nil {
+		return x.Pinned
+	}
+	return false
+}
+
+func (x *CallSample) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
+}
+
+func (x *CallSample) GetRedirectLoop() bool {
+	if x != nil {
+		return x.RedirectLoop
+	}
+	return false
+}
+
+func (x *CallSample) GetForeignAsset() bool {
+	if x != nil {
+		return x.ForeignAsset
+	}
+	return false
+}
+
 var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x18dona/v1/comparison.proto\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\xd1\x04\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -7658,7 +8155,48 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted*\x90\x01\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x8a\x02\n" +
+	"\n" +
+	"Comparison\x12*\n" +
+	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
+	"\x06routes\x18\x02 \x03(\v2\x18.dona.v1.ComparedTrafficR\x06routes\x120\n" +
+	"\x06recent\x18\x03 \x01(\v2\x18.dona.v1.ComparedTrafficR\x06recent\x12<\n" +
+	"\funidentified\x18\x04 \x01(\v2\x18.dona.v1.ComparedTrafficR\funidentified\x12\x12\n" +
+	"\x04cold\x18\x05 \x01(\bR\x04cold\x12\x1a\n" +
+	"\baccepted\x18\x06 \x03(\tR\baccepted\"\xac\x01\n" +
+	"\x0fComparedTraffic\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\tR\x05route\x12'\n" +
+	"\x06canary\x18\x02 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
+	"\x06stable\x18\x03 \x01(\v2\x0f.dona.v1.CohortR\x06stable\x121\n" +
+	"\aperiods\x18\x04 \x03(\v2\x17.dona.v1.ComparedPeriodR\aperiods\"\x99\x01\n" +
+	"\x0eComparedPeriod\x12!\n" +
+	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x12\n" +
+	"\x04cold\x18\x02 \x01(\bR\x04cold\x12'\n" +
+	"\x06canary\x18\x03 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
+	"\x06stable\x18\x04 \x01(\v2\x0f.dona.v1.CohortR\x06stable\"\xc6\x01\n" +
+	"\x06Cohort\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x18\n" +
+	"\aclients\x18\x02 \x01(\x04R\aclients\x12%\n" +
+	"\x0esticky_clients\x18\x03 \x01(\x04R\rstickyClients\x121\n" +
+	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
+	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
+	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\"\xbe\x01\n" +
+	"\fSymptomCount\x12\x18\n" +
+	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
+	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
+	"\aclients\x18\x03 \x03(\x04R\aclients\x12'\n" +
+	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
+	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\"\xd5\x01\n" +
+	"\n" +
+	"CallSample\x12!\n" +
+	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
+	"\x06client\x18\x02 \x01(\aR\x06client\x12\x14\n" +
+	"\x05route\x18\x03 \x01(\tR\x05route\x12\x16\n" +
+	"\x06pinned\x18\x04 \x01(\bR\x06pinned\x12\x14\n" +
+	"\x05empty\x18\x05 \x01(\bR\x05empty\x12#\n" +
+	"\rredirect_loop\x18\x06 \x01(\bR\fredirectLoop\x12#\n" +
+	"\rforeign_asset\x18\a \x01(\bR\fforeignAsset*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -7721,7 +8259,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -7807,23 +8345,28 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*ListServicesReply)(nil),            // 81: dona.v1.ListServicesReply
 	(*AttestationRequest)(nil),           // 82: dona.v1.AttestationRequest
 	(*AttestationReply)(nil),             // 83: dona.v1.AttestationReply
-	nil,                                  // 84: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 85: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 86: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 87: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 88: dona.v1.Release.ConfigEntry
-	nil,                                  // 89: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 90: dona.v1.Plan
-	(*CallSample)(nil),                   // 91: dona.v1.CallSample
-	(*structpb.Struct)(nil),              // 92: google.protobuf.Struct
+	(*Comparison)(nil),                   // 84: dona.v1.Comparison
+	(*ComparedTraffic)(nil),              // 85: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 86: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 87: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 88: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 89: dona.v1.CallSample
+	nil,                                  // 90: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 91: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 92: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 93: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 94: dona.v1.Release.ConfigEntry
+	nil,                                  // 95: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 96: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 97: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	84,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	90,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	90,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	96,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -7852,30 +8395,30 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	41,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
 	40,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
 	39,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	91,  // 34: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	89,  // 34: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 35: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	8,   // 36: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
 	48,  // 37: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
 	47,  // 38: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
 	26,  // 39: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	92,  // 40: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	97,  // 40: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	9,   // 41: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	10,  // 42: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	11,  // 43: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
 	51,  // 44: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
 	47,  // 45: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
 	2,   // 46: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	85,  // 47: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	86,  // 48: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	87,  // 49: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	88,  // 50: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	91,  // 47: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	92,  // 48: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	93,  // 49: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	94,  // 50: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	12,  // 51: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	46,  // 52: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	12,  // 53: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	13,  // 54: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
 	29,  // 55: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	92,  // 56: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	92,  // 57: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	97,  // 56: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	97,  // 57: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
 	21,  // 58: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
 	50,  // 59: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
 	52,  // 60: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
@@ -7886,71 +8429,81 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	67,  // 65: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
 	66,  // 66: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
 	64,  // 67: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	89,  // 68: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	95,  // 68: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
 	24,  // 69: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
 	65,  // 70: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
 	14,  // 71: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
 	29,  // 72: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	92,  // 73: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	92,  // 74: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	97,  // 73: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	97,  // 74: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
 	1,   // 75: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
 	44,  // 76: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
 	69,  // 77: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
 	54,  // 78: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
 	56,  // 79: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	16,  // 80: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 81: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 82: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	70,  // 83: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 84: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 85: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	46,  // 86: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	49,  // 87: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 88: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	53,  // 89: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	55,  // 90: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	57,  // 91: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	59,  // 92: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	60,  // 93: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	61,  // 94: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	62,  // 95: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	62,  // 96: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	80,  // 97: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	73,  // 98: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	75,  // 99: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	77,  // 100: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	78,  // 101: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	79,  // 102: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	82,  // 103: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 104: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 105: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	45,  // 106: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	71,  // 107: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 108: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 109: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 110: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	50,  // 111: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 112: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	54,  // 113: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	56,  // 114: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	58,  // 115: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 116: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 117: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 118: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	63,  // 119: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	63,  // 120: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	81,  // 121: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	74,  // 122: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	76,  // 123: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 124: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 125: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 126: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	83,  // 127: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	104, // [104:128] is the sub-list for method output_type
-	80,  // [80:104] is the sub-list for method input_type
-	80,  // [80:80] is the sub-list for extension type_name
-	80,  // [80:80] is the sub-list for extension extendee
-	0,   // [0:80] is the sub-list for field type_name
+	85,  // 80: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	85,  // 81: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	85,  // 82: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	85,  // 83: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	87,  // 84: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	87,  // 85: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	86,  // 86: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	87,  // 87: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	87,  // 88: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	88,  // 89: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	16,  // 90: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 91: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 92: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	70,  // 93: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 94: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 95: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	46,  // 96: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	49,  // 97: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 98: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	53,  // 99: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	55,  // 100: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	57,  // 101: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	59,  // 102: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	60,  // 103: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	61,  // 104: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	62,  // 105: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	62,  // 106: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	80,  // 107: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	73,  // 108: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	75,  // 109: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	77,  // 110: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	78,  // 111: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	79,  // 112: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	82,  // 113: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 114: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 115: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	45,  // 116: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	71,  // 117: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 118: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 119: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 120: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	50,  // 121: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 122: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	54,  // 123: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	56,  // 124: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	58,  // 125: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 126: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 127: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 128: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	63,  // 129: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	63,  // 130: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	81,  // 131: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	74,  // 132: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	76,  // 133: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 134: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 135: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 136: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	83,  // 137: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	114, // [114:138] is the sub-list for method output_type
+	90,  // [90:114] is the sub-list for method input_type
+	90,  // [90:90] is the sub-list for extension type_name
+	90,  // [90:90] is the sub-list for extension extendee
+	0,   // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -7958,7 +8511,6 @@ func file_dona_v1_control_proto_init() {
 	if File_dona_v1_control_proto != nil {
 		return
 	}
-	file_dona_v1_comparison_proto_init()
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[17].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
@@ -7975,7 +8527,7 @@ func file_dona_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   75,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

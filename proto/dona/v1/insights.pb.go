@@ -1292,7 +1292,7 @@ var File_dona_v1_insights_proto protoreflect.FileDescriptor
 
 const file_dona_v1_insights_proto_rawDesc = "" +
 	"\n" +
-	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x18dona/v1/comparison.proto\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8c\x01\n" +
+	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8c\x01\n" +
 	"\x1bListServiceSummariesRequest\x12\x14\n" +
 	"\x05query\x18\x01 \x01(\tR\x05query\x12\x1b\n" +
 	"\tlive_only\x18\x02 \x01(\bR\bliveOnly\x12\x1b\n" +
@@ -1499,7 +1499,6 @@ func file_dona_v1_insights_proto_init() {
 	if File_dona_v1_insights_proto != nil {
 		return
 	}
-	file_dona_v1_comparison_proto_init()
 	file_dona_v1_control_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

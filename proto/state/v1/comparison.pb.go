@@ -410,7 +410,7 @@ var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x18dona/v1/comparison.proto\"\x94\x03\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x94\x03\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
