@@ -44,6 +44,8 @@ func TestReleasedTests(t *testing.T) {
 		}
 	}
 	flags := []string{"released-tests", os.Getenv("COMPAT_GCFLAGS"), "-timeout=30m", "-p=3", "-parallel=4", "-run", cmp.Or(os.Getenv("RUN"), run)}
+	// This test calls the release's own CLI in process, and requires that PATH has no dona-host.
+	flags = append(flags, "-skip=^TestEveryCommandAnswersInJSON$")
 	programs := cmp.Or(os.Getenv("SYSTEST_BIN"), cached("current", "bin"))
 	cmd := exec.CommandContext(t.Context(), root+"/.ci/test", append(flags, packages...)...)
 	cmd.Env = append(os.Environ(), "TEST_MODULE="+source, "SYSTEST_BIN="+programs, "PATH="+programs+":"+os.Getenv("PATH"))
