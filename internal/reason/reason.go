@@ -53,6 +53,7 @@ var releasedTexts = []struct {
 	{codes.InvalidArgument, "steps has 0 percents", NoSteps},
 	{codes.InvalidArgument, "residency and all other settings are unset", NoSettings},
 	{codes.InvalidArgument, `.*"dona-compare": no analysis plugin`, NoCompareGate},
+	{codes.InvalidArgument, "action .*PROMOTE_ALL", NoCompareGate}, // the host lists the actions that it knows
 }
 
 const causeKey = "cause"

@@ -127,7 +127,7 @@ func extraReason(st *donav1.RolloutStatus) string {
 			reason = strings.TrimPrefix(reason, a.GetName()+": "+a.GetDetail())
 		}
 	}
-	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !strings.HasPrefix(reason, "drew new cohorts") {
+	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING {
 		return ""
 	}
 	return Clean(strings.TrimLeft(stepClause.ReplaceAllString(reason, ""), "; "))

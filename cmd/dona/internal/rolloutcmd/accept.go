@@ -2,6 +2,7 @@ package rolloutcmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -62,7 +64,7 @@ func checkNames(cmd *cobra.Command, flags ...string) error {
 
 func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest) error {
 	st, err := cliapp.Call(c, "accept "+request.Service, c.Control.ControlRollout, request)
-	if err != nil && strings.Contains(err.Error(), "PROMOTE_ALL") { // an older host lists the actions that it knows
+	if errors.Is(err, reason.NoCompareGate) {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s has no compare gate, which requires 0.4.0; to release the variant again, use dona rollout lift", c.Target)
 	} else if err != nil {
 		return err
