@@ -201,7 +201,7 @@ lint: api-check ## run gofmt, go vet, the linters in .golangci.yml, errcheck, fl
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
-	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!*/testdata/*')
+	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*')
 	$(GO) -C examples/bench vet ./...
 	lint=$$($(TOOL) -n golangci-lint); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \

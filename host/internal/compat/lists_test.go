@@ -32,19 +32,18 @@ func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {
 	path := d.write("ids.txt", ids.String())
 
 	// A released SDK skips a flag that has a long list or depends on one, even under "not".
-	// A write of this size can end with an unknown outcome, after which the CLI asks to repeat it.
-	d.retry("flag set checkout list --match", "@unit in_file "+path+" -> v2")
+	d.dona("flag set checkout list --match", "@unit in_file "+path+" -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(25)
-	d.retry("flag delete checkout list")
-	d.retry("segment set checkout banned --match", "@unit in_file "+path)
-	d.retry("flag set checkout allowed --match", "not segment(banned) -> v2")
+	d.dona("flag delete checkout list")
+	d.dona("segment set checkout banned --match", "@unit in_file "+path)
+	d.dona("flag set checkout allowed --match", "not segment(banned) -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(75)
 
 	// It follows the rest of the snapshot, also if that is the first one it receives.
-	d.retry("rollout weights checkout v1=50 v2=50")
-	d.retry("flag set checkout swiss --match", "country in CH -> v2")
+	d.dona("rollout weights checkout v1=50 v2=50")
+	d.dona("flag set checkout swiss --match", "country in CH -> v2")
 	for _, app := range []*app{releasedSDK, d.startApp(released, "empty-cache")} {
 		if got := app.awaitSplit(50); got.Swiss != canary {
 			t.Errorf("a Swiss request goes to %s", got.Swiss)
