@@ -254,3 +254,32 @@ func TestGuard(t *testing.T) {
 		}
 	})
 }
+
+// slow is a store whose updates succeed after a delay.
+type slow struct {
+	store.Store
+	delay time.Duration
+}
+
+func (s slow) Update(ctx context.Context, _ store.Durability, _ func(store.Tx) error) error {
+	select {
+	case <-time.After(s.delay):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestGuardWaitsLongerForACallerWithTimeLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := audit.Guard(slow{delay: 4 * time.Second}).Update(ctx, store.Hard, nil); err != nil {
+			t.Errorf("a slow write: %v", err)
+		}
+		err := audit.Guard(failing{}).Update(ctx, store.Hard, nil)
+		if !refusal.Is(err, refusal.Unavailable) || !strings.Contains(err.Error(), "not durable within 3s") || ctx.Err() != nil {
+			t.Errorf("a stuck write must be reported before the caller's deadline, got %v", err)
+		}
+	})
+}

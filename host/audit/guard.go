@@ -10,13 +10,14 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Wait is how long a control action waits for its entry to be durable.
+// Wait is how long a control action waits for its entry to be durable, unless its
+// deadline allows more.
 const Wait = 2 * time.Second
 
-// Guard returns st with the rule that nothing is done which cannot be proven:
-// a hard Update, which carries an action and its entry, ends within [Wait], and
-// where the store does not take it the error is a refusal that says so:
-// Unavailable with reason "audit". Soft updates and views pass as they are.
+// Guard limits the durable updates of st, which carry an action and its audit entry. Each
+// gets [Wait], or half the time until its deadline if that is longer. If the store rejects
+// or does not confirm one, the error is Unavailable with reason "audit". Best-effort
+// updates and views are unchanged.
 func Guard(st store.Store) store.Store { return guarded{st} }
 
 type guarded struct{ store.Store }
@@ -25,7 +26,12 @@ func (g guarded) Update(ctx context.Context, d store.Durability, fn func(tx stor
 	if d != store.Hard {
 		return g.Store.Update(ctx, d, fn)
 	}
-	within, cancel := context.WithTimeout(ctx, Wait)
+	wait := Wait
+	if deadline, ok := ctx.Deadline(); ok {
+		// A large write on a busy host takes longer. The other half lets the caller get the error.
+		wait = max(wait, (time.Until(deadline) / 2).Round(time.Second))
+	}
+	within, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	err := g.Store.Update(within, d, fn)
 	if err == nil {
@@ -43,7 +49,7 @@ func (g guarded) Update(ctx context.Context, d store.Durability, fn func(tx stor
 	case errors.Is(err, store.ErrUnknown):
 		return refuse("outcome unknown: the write was sent but not confirmed; retry the same request")
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
-		return refuse(fmt.Sprintf("outcome unknown: the audit entry was not durable within %s; check the current state, then retry the same request", Wait))
+		return refuse(fmt.Sprintf("outcome unknown: the audit entry was not durable within %s; check the current state, then retry the same request", wait))
 	}
 	return err
 }
