@@ -105,7 +105,9 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 		d.startInstance(i)
 	}
 	systest.Eventually(t, d.endpointsListed)
-	systest.Eventually(t, func() error { return d.configure(nil) })
+	for _, command := range configuration(nil) {
+		d.MustDona(command)
+	}
 	d.MustDona("rollout start web --stable v1 --canary old --steps 50,100 --step 10m")
 	d.MustDona("rollout rollback web")
 	if hasAutomaticRollouts {

@@ -15,8 +15,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// configure applies the deployment's configuration, with additional weights by service.
-func (d *deployment) configure(weights map[string]string) error {
+// configuration returns the commands that configure a deployment, with additional weights by service.
+func configuration(weights map[string]string) []string {
 	commands := []string{"pool config publish pool.yaml"}
 	for _, service := range services {
 		commands = append(commands,
@@ -24,12 +24,7 @@ func (d *deployment) configure(weights map[string]string) error {
 			"rollout weights "+service+" v1=100 "+weights[service],
 			"ingress set "+service+" "+service+".test")
 	}
-	for _, command := range commands {
-		if _, err := d.Dona(command); err != nil {
-			return fmt.Errorf("%s: %w", command, err)
-		}
-	}
-	return nil
+	return commands
 }
 
 // writeFlags makes durable writes and records those that are acknowledged.
@@ -150,8 +145,10 @@ func (d *deployment) restoreConfiguration() error {
 			d.history.event("operator: %v", err)
 		}
 	}
-	if err := d.configure(map[string]string{"shop": "bad=0", "web": "old=0"}); err != nil {
-		return err
+	for _, command := range configuration(map[string]string{"shop": "bad=0", "web": "old=0"}) {
+		if _, err := d.Dona(command); err != nil {
+			return fmt.Errorf("%s: %w", command, err)
+		}
 	}
 	if err := d.restoreBlog(); err != nil {
 		return err
