@@ -3,6 +3,7 @@
 package pool_test
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -10,7 +11,13 @@ import (
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
 
-func init() { *redisSeeds = 200 }
+// The Redis runs repeat seeds that also run on the embedded store, at many times the cost.
+func init() {
+	*redisSeeds = 25
+	if os.Getenv("REPEAT") != "" {
+		*redisSeeds = 200
+	}
+}
 
 // TestModelManySeeds continues TestModel up to seed 1,000. To run one seed, use
 // -run 'TestModel$' -seed N -seeds 1.
