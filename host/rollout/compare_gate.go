@@ -129,7 +129,7 @@ func (s State) awaitEvidence(c Check, a comparison.Assessment, e Evidence) Check
 	case a.Concern >= comparison.Likely:
 		return c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, s.Plan.acceptAdvice())
 	case lacking > 0 && a.Requests == 0 && e.Counts.Requests > 0:
-		return c.with(Missing, "no requests to compare: flags or failover chose the variant for all of them")
+		return c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
 	case lacking > 0 && a.Requests == 0:
 		return c.with(Missing, "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic with gate: compare to promote on health alone")
 	case lacking > 0 && expired:
