@@ -256,8 +256,13 @@ type nodeReply struct {
 
 const nodeDir = "testdata/node"
 
+// installingNode keeps a test from using the packages that another is still unpacking.
+var installingNode sync.Mutex
+
 // nodePackages reports why there is no undici, after having tried to get it.
 func nodePackages(ctx context.Context) error {
+	installingNode.Lock()
+	defer installingNode.Unlock()
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
 			return err
