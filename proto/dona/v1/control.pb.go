@@ -588,7 +588,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type AnalysisQuery_When int32
@@ -637,7 +637,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -655,21 +655,25 @@ const (
 	// Make the compare gate ignore a deliberate difference until the variant is promoted. If
 	// that difference caused a rollback, this also lifts the quarantine.
 	ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE ControlRolloutRequest_Action = 9
+	// Return to a standby or retired variant, and quarantine the one that serves. Like ROLLBACK,
+	// it is deferred until that variant can serve. It never lifts a quarantine.
+	ControlRolloutRequest_ACTION_ROLLBACK_TO ControlRolloutRequest_Action = 10
 )
 
 // Enum value maps for ControlRolloutRequest_Action.
 var (
 	ControlRolloutRequest_Action_name = map[int32]string{
-		0: "ACTION_UNSPECIFIED",
-		1: "ACTION_PAUSE",
-		2: "ACTION_RESUME",
-		3: "ACTION_PROMOTE_STEP",
-		4: "ACTION_PROMOTE_ALL",
-		5: "ACTION_ABORT",
-		6: "ACTION_LIFT_QUARANTINE",
-		7: "ACTION_ROLLBACK",
-		8: "ACTION_APPROVE",
-		9: "ACTION_ACCEPT_DIFFERENCE",
+		0:  "ACTION_UNSPECIFIED",
+		1:  "ACTION_PAUSE",
+		2:  "ACTION_RESUME",
+		3:  "ACTION_PROMOTE_STEP",
+		4:  "ACTION_PROMOTE_ALL",
+		5:  "ACTION_ABORT",
+		6:  "ACTION_LIFT_QUARANTINE",
+		7:  "ACTION_ROLLBACK",
+		8:  "ACTION_APPROVE",
+		9:  "ACTION_ACCEPT_DIFFERENCE",
+		10: "ACTION_ROLLBACK_TO",
 	}
 	ControlRolloutRequest_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED":       0,
@@ -682,6 +686,7 @@ var (
 		"ACTION_ROLLBACK":          7,
 		"ACTION_APPROVE":           8,
 		"ACTION_ACCEPT_DIFFERENCE": 9,
+		"ACTION_ROLLBACK_TO":       10,
 	}
 )
 
@@ -709,7 +714,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type RolloutStatus_State int32
@@ -776,7 +781,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -828,7 +833,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 type Deployment_State int32
@@ -886,7 +891,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
 }
 
 type EndpointHealth_State int32
@@ -938,7 +943,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 type Empty struct {
@@ -1824,14 +1829,15 @@ type VariantWeight struct {
 	Weight  uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"` // percent; the weights of a snapshot add up to 100
 	// The fields below refine the split. They are outside checksum format 1, and a
 	// client that ignores them never gives a canary more than its share.
-	BasisPoints   uint32   `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`       // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
-	Salt          string   `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                         // first entry only: bucket by "@weights/<service>/<salt>"
-	Standby       bool     `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                  // serves a request that no variant with weight can serve
-	UnderAnalysis bool     `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"` // a canary: do not eject its endpoints, which would hide their failures
-	Routes        []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                     // a canary: name these routes in the reports of all variants
-	SampleKey     string   `protobuf:"bytes,8,opt,name=sample_key,json=sampleKey,proto3" json:"sample_key,omitempty"`              // a canary: if set, report a CallSample with some calls to all variants
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BasisPoints      uint32   `protobuf:"varint,3,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`                  // exact share in 0.01%; if any entry sets it, it replaces weight in all entries
+	Salt             string   `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                                    // first entry only: bucket by "@weights/<service>/<salt>"
+	Standby          bool     `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`                                             // serves a request that no variant with weight can serve
+	UnderAnalysis    bool     `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"`            // a canary: do not eject its endpoints, which would hide their failures
+	Routes           []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                                // a canary: name these routes in the reports of all variants
+	SampleKey        string   `protobuf:"bytes,8,opt,name=sample_key,json=sampleKey,proto3" json:"sample_key,omitempty"`                         // a canary: if set, report a CallSample with some calls to all variants
+	TrialBasisPoints uint32   `protobuf:"varint,9,opt,name=trial_basis_points,json=trialBasisPoints,proto3" json:"trial_basis_points,omitempty"` // a standby: send it this share of GET and HEAD requests, and sample those
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *VariantWeight) Reset() {
@@ -1918,6 +1924,13 @@ func (x *VariantWeight) GetSampleKey() string {
 		return x.SampleKey
 	}
 	return ""
+}
+
+func (x *VariantWeight) GetTrialBasisPoints() uint32 {
+	if x != nil {
+		return x.TrialBasisPoints
+	}
+	return 0
 }
 
 // Requests that a rollout checks separately.
@@ -2883,11 +2896,12 @@ type StatsBatch struct {
 	Abandoned []*CallOutcome `protobuf:"bytes,7,rep,name=abandoned,proto3" json:"abandoned,omitempty"`
 	// Calls in flight for a second or longer. For each service named, the list
 	// replaces the reporter's previous one, which also expires after 10 s.
-	Open          []*OpenCalls `protobuf:"bytes,8,rep,name=open,proto3" json:"open,omitempty"`
-	CallerZone    string       `protobuf:"bytes,9,opt,name=caller_zone,json=callerZone,proto3" json:"caller_zone,omitempty"` // empty = unknown
-	FlagUses      []*FlagUse   `protobuf:"bytes,10,rep,name=flag_uses,json=flagUses,proto3" json:"flag_uses,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Open            []*OpenCalls       `protobuf:"bytes,8,rep,name=open,proto3" json:"open,omitempty"`
+	CallerZone      string             `protobuf:"bytes,9,opt,name=caller_zone,json=callerZone,proto3" json:"caller_zone,omitempty"` // empty = unknown
+	FlagUses        []*FlagUse         `protobuf:"bytes,10,rep,name=flag_uses,json=flagUses,proto3" json:"flag_uses,omitempty"`
+	RoutingProblems []*RoutingProblems `protobuf:"bytes,11,rep,name=routing_problems,json=routingProblems,proto3" json:"routing_problems,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatsBatch) Reset() {
@@ -2990,6 +3004,74 @@ func (x *StatsBatch) GetFlagUses() []*FlagUse {
 	return nil
 }
 
+func (x *StatsBatch) GetRoutingProblems() []*RoutingProblems {
+	if x != nil {
+		return x.RoutingProblems
+	}
+	return nil
+}
+
+// What a caller found out about a service without making a call. Best effort.
+type RoutingProblems struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Unroutable      uint32                 `protobuf:"varint,2,opt,name=unroutable,proto3" json:"unroutable,omitempty"`                                 // requests for which it had no endpoint
+	ClosedEndpoints []string               `protobuf:"bytes,3,rep,name=closed_endpoints,json=closedEndpoints,proto3" json:"closed_endpoints,omitempty"` // IDs of silent endpoints that refused a connection; at most 256
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RoutingProblems) Reset() {
+	*x = RoutingProblems{}
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoutingProblems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoutingProblems) ProtoMessage() {}
+
+func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
+func (*RoutingProblems) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RoutingProblems) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *RoutingProblems) GetUnroutable() uint32 {
+	if x != nil {
+		return x.Unroutable
+	}
+	return 0
+}
+
+func (x *RoutingProblems) GetClosedEndpoints() []string {
+	if x != nil {
+		return x.ClosedEndpoints
+	}
+	return nil
+}
+
 // Records that a flag was evaluated since the previous batch, with or without a unit.
 type FlagUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3002,7 +3084,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3096,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3109,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3064,7 +3146,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3158,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3171,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3150,7 +3232,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3244,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3257,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -3300,7 +3382,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3312,7 +3394,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3407,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -3403,7 +3485,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3415,7 +3497,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3428,7 +3510,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -3513,7 +3595,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3525,7 +3607,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3538,7 +3620,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -3574,13 +3656,16 @@ type ReportAck struct {
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	Dropped          uint32                 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // this host understands Exposure.count
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Services whose canary this report cannot get rolled back. The caller should avoid a
+	// failing one by itself.
+	UnattendedServices []string `protobuf:"bytes,4,rep,name=unattended_services,json=unattendedServices,proto3" json:"unattended_services,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3677,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3690,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -3627,6 +3712,13 @@ func (x *ReportAck) GetExposureCounts() bool {
 		return x.ExposureCounts
 	}
 	return false
+}
+
+func (x *ReportAck) GetUnattendedServices() []string {
+	if x != nil {
+		return x.UnattendedServices
+	}
+	return nil
 }
 
 type StartRolloutRequest struct {
@@ -3671,7 +3763,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3775,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3788,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -3913,7 +4005,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +4017,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +4030,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -3986,7 +4078,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3998,7 +4090,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4011,7 +4103,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -4131,7 +4223,7 @@ type ControlRolloutRequest struct {
 	Service       string                       `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Action        ControlRolloutRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=dona.v1.ControlRolloutRequest_Action" json:"action,omitempty"`
 	Reason        string                       `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`         // LIFT_QUARANTINE, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
+	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`         // LIFT_QUARANTINE, ROLLBACK_TO, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
 	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"` // ACCEPT_DIFFERENCE: SYMPTOM or SYMPTOM:ROUTE; empty = RolloutStatus.difference
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4139,7 +4231,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4243,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4256,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -4236,7 +4328,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4248,7 +4340,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4261,7 +4353,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -4466,7 +4558,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4478,7 +4570,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4491,7 +4583,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -4595,7 +4687,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4699,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4712,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -4699,7 +4791,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4803,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4816,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -4777,7 +4869,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +4881,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4802,7 +4894,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Artifact) GetService() string {
@@ -4866,7 +4958,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4878,7 +4970,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4891,7 +4983,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -4937,7 +5029,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4949,7 +5041,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4962,7 +5054,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Release) GetService() string {
@@ -5034,7 +5126,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5046,7 +5138,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5151,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -5135,7 +5227,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5147,7 +5239,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5160,7 +5252,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Deployment) GetId() string {
@@ -5239,7 +5331,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5251,7 +5343,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5264,7 +5356,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -5314,7 +5406,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5326,7 +5418,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5431,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -5391,7 +5483,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5403,7 +5495,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5416,7 +5508,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -5512,7 +5604,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5524,7 +5616,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5537,7 +5629,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -5567,13 +5659,14 @@ type StatusReply struct {
 	DormantVariants   []string          `protobuf:"bytes,15,rep,name=dormant_variants,json=dormantVariants,proto3" json:"dormant_variants,omitempty"`
 	VariantImages     map[string]string `protobuf:"bytes,16,rep,name=variant_images,json=variantImages,proto3" json:"variant_images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by variant, if a controller reported one
 	StartingEndpoints []*Endpoint       `protobuf:"bytes,17,rep,name=starting_endpoints,json=startingEndpoints,proto3" json:"starting_endpoints,omitempty"`                                                               // not healthy yet, and therefore absent from config
+	Health            *ServiceHealth    `protobuf:"bytes,18,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5678,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5691,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -5720,6 +5813,343 @@ func (x *StatusReply) GetStartingEndpoints() []*Endpoint {
 	return nil
 }
 
+func (x *StatusReply) GetHealth() *ServiceHealth {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+// What the callers of all hosts experience. The strings are human-readable.
+type ServiceHealth struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Summary       string                 `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
+	Failing       bool                   `protobuf:"varint,2,opt,name=failing,proto3" json:"failing,omitempty"`
+	Causes        []string               `protobuf:"bytes,3,rep,name=causes,proto3" json:"causes,omitempty"`   // each with advice
+	Alarms        []string               `protobuf:"bytes,4,rep,name=alarms,proto3" json:"alarms,omitempty"`   // this host's, about the service or the store
+	Outage        *Outage                `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`   // absent if there is none
+	Callers       []*CallerStatus        `protobuf:"bytes,6,rep,name=callers,proto3" json:"callers,omitempty"` // at most 32, of the last hour
+	Errors        []*EndpointError       `protobuf:"bytes,7,rep,name=errors,proto3" json:"errors,omitempty"`   // the latest of each endpoint; at most 32, of the last 5 minutes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceHealth) Reset() {
+	*x = ServiceHealth{}
+	mi := &file_dona_v1_control_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceHealth) ProtoMessage() {}
+
+func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
+func (*ServiceHealth) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *ServiceHealth) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *ServiceHealth) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+func (x *ServiceHealth) GetCauses() []string {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
+func (x *ServiceHealth) GetAlarms() []string {
+	if x != nil {
+		return x.Alarms
+	}
+	return nil
+}
+
+func (x *ServiceHealth) GetOutage() *Outage {
+	if x != nil {
+		return x.Outage
+	}
+	return nil
+}
+
+func (x *ServiceHealth) GetCallers() []*CallerStatus {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+func (x *ServiceHealth) GetErrors() []*EndpointError {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+// A period in which at least 90% of the requests failed or had no endpoint.
+type Outage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceUnix     int64                  `protobuf:"varint,1,opt,name=since_unix,json=sinceUnix,proto3" json:"since_unix,omitempty"`
+	LastUnix      int64                  `protobuf:"varint,2,opt,name=last_unix,json=lastUnix,proto3" json:"last_unix,omitempty"` // of the latest report
+	Requests      uint64                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`
+	Failed        uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	Unroutable    uint64                 `protobuf:"varint,5,opt,name=unroutable,proto3" json:"unroutable,omitempty"` // not included in failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outage) Reset() {
+	*x = Outage{}
+	mi := &file_dona_v1_control_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outage) ProtoMessage() {}
+
+func (x *Outage) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outage.ProtoReflect.Descriptor instead.
+func (*Outage) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *Outage) GetSinceUnix() int64 {
+	if x != nil {
+		return x.SinceUnix
+	}
+	return 0
+}
+
+func (x *Outage) GetLastUnix() int64 {
+	if x != nil {
+		return x.LastUnix
+	}
+	return 0
+}
+
+func (x *Outage) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *Outage) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *Outage) GetUnroutable() uint64 {
+	if x != nil {
+		return x.Unroutable
+	}
+	return 0
+}
+
+type CallerStatus struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`           // its reporter ID
+	Service        string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"` // empty = unknown
+	HostId         string                 `protobuf:"bytes,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	LastReportUnix int64                  `protobuf:"varint,4,opt,name=last_report_unix,json=lastReportUnix,proto3" json:"last_report_unix,omitempty"` // up to 30 s behind
+	ConfigVersion  uint64                 `protobuf:"varint,5,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`      // the newest that it is known to use
+	Ignored        bool                   `protobuf:"varint,6,opt,name=ignored,proto3" json:"ignored,omitempty"`                                       // the policy's reporters do not include it
+	Outdated       bool                   `protobuf:"varint,7,opt,name=outdated,proto3" json:"outdated,omitempty"`                                     // it has not confirmed the current weights, so it has stopped or is cut off
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CallerStatus) Reset() {
+	*x = CallerStatus{}
+	mi := &file_dona_v1_control_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerStatus) ProtoMessage() {}
+
+func (x *CallerStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
+func (*CallerStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *CallerStatus) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CallerStatus) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *CallerStatus) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *CallerStatus) GetLastReportUnix() int64 {
+	if x != nil {
+		return x.LastReportUnix
+	}
+	return 0
+}
+
+func (x *CallerStatus) GetConfigVersion() uint64 {
+	if x != nil {
+		return x.ConfigVersion
+	}
+	return 0
+}
+
+func (x *CallerStatus) GetIgnored() bool {
+	if x != nil {
+		return x.Ignored
+	}
+	return false
+}
+
+func (x *CallerStatus) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
+}
+
+type EndpointError struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
+	Code          string                 `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"` // as in CallOutcome
+	Unix          int64                  `protobuf:"varint,4,opt,name=unix,proto3" json:"unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndpointError) Reset() {
+	*x = EndpointError{}
+	mi := &file_dona_v1_control_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndpointError) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndpointError) ProtoMessage() {}
+
+func (x *EndpointError) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
+func (*EndpointError) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *EndpointError) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *EndpointError) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *EndpointError) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *EndpointError) GetUnix() int64 {
+	if x != nil {
+		return x.Unix
+	}
+	return 0
+}
+
 // Health check results for a service.
 type CheckStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5732,7 +6162,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5744,7 +6174,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5757,7 +6187,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -5799,7 +6229,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +6241,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +6254,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -5914,7 +6344,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5926,7 +6356,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5939,7 +6369,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -6018,7 +6448,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6030,7 +6460,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6043,7 +6473,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -6094,7 +6524,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6106,7 +6536,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6119,7 +6549,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -6169,7 +6599,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6181,7 +6611,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6194,7 +6624,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Ingress) GetService() string {
@@ -6235,7 +6665,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6677,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6690,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -6286,7 +6716,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6298,7 +6728,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6741,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -6332,7 +6762,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6774,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6787,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SharedService) GetService() string {
@@ -6390,7 +6820,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6402,7 +6832,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6415,7 +6845,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -6434,7 +6864,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6876,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6459,7 +6889,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -6478,7 +6908,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6490,7 +6920,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6503,7 +6933,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -6522,7 +6952,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6534,7 +6964,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6547,7 +6977,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -6567,7 +6997,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6579,7 +7009,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6592,7 +7022,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -6619,7 +7049,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +7061,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +7074,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -6671,7 +7101,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +7113,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +7126,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -6721,7 +7151,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6733,7 +7163,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6746,7 +7176,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 type ListServicesReply struct {
@@ -6758,7 +7188,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6770,7 +7200,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6783,7 +7213,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -6808,7 +7238,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +7250,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +7263,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -6898,7 +7328,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7340,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6923,7 +7353,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -6979,7 +7409,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7421,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7004,7 +7434,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -7064,7 +7494,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7076,7 +7506,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7089,7 +7519,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -7133,7 +7563,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7575,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7158,7 +7588,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -7206,7 +7636,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7648,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7231,7 +7661,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -7295,7 +7725,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7307,7 +7737,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7320,7 +7750,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -7375,13 +7805,14 @@ type CallSample struct {
 	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                   // status 200 without a body
 	RedirectLoop  bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"` // a redirect to the request's own path
 	ForeignAsset  bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"` // a 404 for a hashed file that may belong to the other variant
+	Trial         bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                   // part of a standby trial; basis_points is the standby's chance
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7393,7 +7824,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7406,7 +7837,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -7454,6 +7885,13 @@ func (x *CallSample) GetRedirectLoop() bool {
 func (x *CallSample) GetForeignAsset() bool {
 	if x != nil {
 		return x.ForeignAsset
+	}
+	return false
+}
+
+func (x *CallSample) GetTrial() bool {
+	if x != nil {
+		return x.Trial
 	}
 	return false
 }
@@ -7565,7 +8003,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x80\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xae\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -7575,7 +8013,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eunder_analysis\x18\x06 \x01(\bR\runderAnalysis\x12&\n" +
 	"\x06routes\x18\a \x03(\v2\x0e.dona.v1.RouteR\x06routes\x12\x1d\n" +
 	"\n" +
-	"sample_key\x18\b \x01(\tR\tsampleKey\"T\n" +
+	"sample_key\x18\b \x01(\tR\tsampleKey\x12,\n" +
+	"\x12trial_basis_points\x18\t \x01(\rR\x10trialBasisPoints\"T\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpath_prefix\x18\x02 \x01(\tR\n" +
@@ -7692,7 +8131,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\xb1\x03\n" +
+	"serverOnly\"\xf6\x03\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -7707,7 +8146,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vcaller_zone\x18\t \x01(\tR\n" +
 	"callerZone\x12-\n" +
 	"\tflag_uses\x18\n" +
-	" \x03(\v2\x10.dona.v1.FlagUseR\bflagUses\"X\n" +
+	" \x03(\v2\x10.dona.v1.FlagUseR\bflagUses\x12C\n" +
+	"\x10routing_problems\x18\v \x03(\v2\x18.dona.v1.RoutingProblemsR\x0froutingProblems\"v\n" +
+	"\x0fRoutingProblems\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
+	"\n" +
+	"unroutable\x18\x02 \x01(\rR\n" +
+	"unroutable\x12)\n" +
+	"\x10closed_endpoints\x18\x03 \x03(\tR\x0fclosedEndpoints\"X\n" +
 	"\aFlagUse\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
@@ -7774,11 +8220,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
 	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
-	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"{\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"\xac\x01\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
-	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\"\xbe\t\n" +
+	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
+	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\"\xbe\t\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -7843,13 +8290,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
-	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xb2\x03\n" +
+	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xca\x03\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
 	"\avariant\x18\x04 \x01(\tR\avariant\x12 \n" +
-	"\vdifferences\x18\x05 \x03(\tR\vdifferences\"\xeb\x01\n" +
+	"\vdifferences\x18\x05 \x03(\tR\vdifferences\"\x83\x02\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x01\x12\x11\n" +
@@ -7860,7 +8307,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x16ACTION_LIFT_QUARANTINE\x10\x06\x12\x13\n" +
 	"\x0fACTION_ROLLBACK\x10\a\x12\x12\n" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
-	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\"\xfb\b\n" +
+	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
+	"\x12ACTION_ROLLBACK_TO\x10\n" +
+	"\"\xfb\b\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -8034,7 +8483,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resort\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xfb\x06\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xab\a\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -8054,10 +8503,42 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12)\n" +
 	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\x12N\n" +
 	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x12@\n" +
-	"\x12starting_endpoints\x18\x11 \x03(\v2\x11.dona.v1.EndpointR\x11startingEndpoints\x1a@\n" +
+	"\x12starting_endpoints\x18\x11 \x03(\v2\x11.dona.v1.EndpointR\x11startingEndpoints\x12.\n" +
+	"\x06health\x18\x12 \x01(\v2\x16.dona.v1.ServiceHealthR\x06health\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x7f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x01\n" +
+	"\rServiceHealth\x12\x18\n" +
+	"\asummary\x18\x01 \x01(\tR\asummary\x12\x18\n" +
+	"\afailing\x18\x02 \x01(\bR\afailing\x12\x16\n" +
+	"\x06causes\x18\x03 \x03(\tR\x06causes\x12\x16\n" +
+	"\x06alarms\x18\x04 \x03(\tR\x06alarms\x12'\n" +
+	"\x06outage\x18\x05 \x01(\v2\x0f.dona.v1.OutageR\x06outage\x12/\n" +
+	"\acallers\x18\x06 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
+	"\x06errors\x18\a \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\"\x98\x01\n" +
+	"\x06Outage\x12\x1d\n" +
+	"\n" +
+	"since_unix\x18\x01 \x01(\x03R\tsinceUnix\x12\x1b\n" +
+	"\tlast_unix\x18\x02 \x01(\x03R\blastUnix\x12\x1a\n" +
+	"\brequests\x18\x03 \x01(\x04R\brequests\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1e\n" +
+	"\n" +
+	"unroutable\x18\x05 \x01(\x04R\n" +
+	"unroutable\"\xd8\x01\n" +
+	"\fCallerStatus\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +
+	"\ahost_id\x18\x03 \x01(\tR\x06hostId\x12(\n" +
+	"\x10last_report_unix\x18\x04 \x01(\x03R\x0elastReportUnix\x12%\n" +
+	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\x12\x18\n" +
+	"\aignored\x18\x06 \x01(\bR\aignored\x12\x1a\n" +
+	"\boutdated\x18\a \x01(\bR\boutdated\"r\n" +
+	"\rEndpointError\x12\x1f\n" +
+	"\vendpoint_id\x18\x01 \x01(\tR\n" +
+	"endpointId\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\tR\x04code\x12\x12\n" +
+	"\x04unix\x18\x04 \x01(\x03R\x04unix\"\x7f\n" +
 	"\vCheckStatus\x125\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x17.dona.v1.EndpointHealthR\tendpoints\x12\x14\n" +
 	"\x05alarm\x18\x02 \x01(\tR\x05alarm\x12#\n" +
@@ -8187,7 +8668,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aclients\x18\x03 \x03(\x04R\aclients\x12'\n" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\"\xd5\x01\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\"\xeb\x01\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -8196,7 +8677,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06pinned\x18\x04 \x01(\bR\x06pinned\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12#\n" +
 	"\rredirect_loop\x18\x06 \x01(\bR\fredirectLoop\x12#\n" +
-	"\rforeign_asset\x18\a \x01(\bR\fforeignAsset*\x90\x01\n" +
+	"\rforeign_asset\x18\a \x01(\bR\fforeignAsset\x12\x14\n" +
+	"\x05trial\x18\b \x01(\bR\x05trial*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -8259,7 +8741,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -8300,73 +8782,78 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*SetFlagRequest)(nil),               // 36: dona.v1.SetFlagRequest
 	(*FlagInfo)(nil),                     // 37: dona.v1.FlagInfo
 	(*StatsBatch)(nil),                   // 38: dona.v1.StatsBatch
-	(*FlagUse)(nil),                      // 39: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 40: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 41: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 42: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 43: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 44: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 45: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 46: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 47: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 48: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 49: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 50: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 51: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 52: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 53: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 54: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 55: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 56: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 57: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 58: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 59: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 60: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 61: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 62: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 63: dona.v1.StatusReply
-	(*CheckStatus)(nil),                  // 64: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 65: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 66: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 67: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 68: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 69: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 70: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 71: dona.v1.IngressRules
-	(*SharedService)(nil),                // 72: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 73: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 74: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 75: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 76: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 77: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 78: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 79: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 80: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 81: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 82: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 83: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 84: dona.v1.Comparison
-	(*ComparedTraffic)(nil),              // 85: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 86: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 87: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 88: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 89: dona.v1.CallSample
-	nil,                                  // 90: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 91: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 92: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 93: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 94: dona.v1.Release.ConfigEntry
-	nil,                                  // 95: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 96: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 97: google.protobuf.Struct
+	(*RoutingProblems)(nil),              // 39: dona.v1.RoutingProblems
+	(*FlagUse)(nil),                      // 40: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 41: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 42: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 43: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 44: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 45: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 46: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 47: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 48: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 49: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 50: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 51: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 52: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 53: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 54: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 55: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 56: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 57: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 58: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 59: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 60: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 61: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 62: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 63: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 64: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 65: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 66: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 67: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 68: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 69: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 70: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 71: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 72: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 73: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 74: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 75: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 76: dona.v1.IngressRules
+	(*SharedService)(nil),                // 77: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 78: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 79: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 80: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 81: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 82: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 83: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 84: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 85: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 86: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 87: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 88: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 89: dona.v1.Comparison
+	(*ComparedTraffic)(nil),              // 90: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 91: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 92: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 93: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 94: dona.v1.CallSample
+	nil,                                  // 95: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 96: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 97: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 98: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 99: dona.v1.Release.ConfigEntry
+	nil,                                  // 100: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 101: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 102: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	90,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	95,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	96,  // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	101, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -8388,122 +8875,127 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	33,  // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
 	30,  // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
 	37,  // 26: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	41,  // 27: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	42,  // 28: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	43,  // 29: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	44,  // 30: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	41,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	40,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	39,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	89,  // 34: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 35: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 36: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	48,  // 37: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	47,  // 38: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 39: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	97,  // 40: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 41: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 42: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 43: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	51,  // 44: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	47,  // 45: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 46: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	91,  // 47: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	92,  // 48: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	93,  // 49: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	94,  // 50: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 51: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	46,  // 52: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 53: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 54: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 55: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	97,  // 56: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	97,  // 57: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 58: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	50,  // 59: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	52,  // 60: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	58,  // 61: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	68,  // 62: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	69,  // 63: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	72,  // 64: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	67,  // 65: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	66,  // 66: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	64,  // 67: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	95,  // 68: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	24,  // 69: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	65,  // 70: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 71: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 72: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	97,  // 73: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	97,  // 74: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 75: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	44,  // 76: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	69,  // 77: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	54,  // 78: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	56,  // 79: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	85,  // 80: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	85,  // 81: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	85,  // 82: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	85,  // 83: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	87,  // 84: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	87,  // 85: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	86,  // 86: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	87,  // 87: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	87,  // 88: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	88,  // 89: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	16,  // 90: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 91: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 92: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	70,  // 93: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 94: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 95: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	46,  // 96: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	49,  // 97: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 98: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	53,  // 99: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	55,  // 100: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	57,  // 101: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	59,  // 102: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	60,  // 103: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	61,  // 104: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	62,  // 105: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	62,  // 106: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	80,  // 107: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	73,  // 108: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	75,  // 109: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	77,  // 110: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	78,  // 111: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	79,  // 112: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	82,  // 113: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 114: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 115: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	45,  // 116: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	71,  // 117: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 118: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 119: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 120: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	50,  // 121: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 122: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	54,  // 123: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	56,  // 124: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	58,  // 125: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 126: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 127: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 128: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	63,  // 129: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	63,  // 130: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	81,  // 131: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	74,  // 132: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	76,  // 133: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 134: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 135: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 136: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	83,  // 137: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	114, // [114:138] is the sub-list for method output_type
-	90,  // [90:114] is the sub-list for method input_type
-	90,  // [90:90] is the sub-list for extension type_name
-	90,  // [90:90] is the sub-list for extension extendee
-	0,   // [0:90] is the sub-list for field type_name
+	42,  // 27: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	43,  // 28: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	44,  // 29: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	45,  // 30: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	42,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	41,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	40,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	39,  // 34: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	94,  // 35: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 36: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 37: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	49,  // 38: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	48,  // 39: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 40: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	102, // 41: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 42: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 43: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 44: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	52,  // 45: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	48,  // 46: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 47: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	96,  // 48: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	97,  // 49: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	98,  // 50: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	99,  // 51: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 52: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	47,  // 53: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 54: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 55: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 56: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	102, // 57: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	102, // 58: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 59: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	51,  // 60: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	53,  // 61: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	59,  // 62: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	73,  // 63: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	74,  // 64: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	77,  // 65: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	72,  // 66: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	71,  // 67: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	69,  // 68: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	100, // 69: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	24,  // 70: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	65,  // 71: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	66,  // 72: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	67,  // 73: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	68,  // 74: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	70,  // 75: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 76: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 77: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	102, // 78: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	102, // 79: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 80: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	45,  // 81: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	74,  // 82: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	55,  // 83: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	57,  // 84: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	90,  // 85: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	90,  // 86: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	90,  // 87: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	90,  // 88: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	92,  // 89: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	92,  // 90: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	91,  // 91: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	92,  // 92: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	92,  // 93: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	93,  // 94: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	16,  // 95: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 96: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 97: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	75,  // 98: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 99: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 100: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	47,  // 101: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	50,  // 102: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 103: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	54,  // 104: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	56,  // 105: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	58,  // 106: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	60,  // 107: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	61,  // 108: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	62,  // 109: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	63,  // 110: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	63,  // 111: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	85,  // 112: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	78,  // 113: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	80,  // 114: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	82,  // 115: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	83,  // 116: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	84,  // 117: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	87,  // 118: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 119: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 120: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	46,  // 121: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	76,  // 122: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 123: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 124: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 125: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	51,  // 126: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 127: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	55,  // 128: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	57,  // 129: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	59,  // 130: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 131: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 132: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 133: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	64,  // 134: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	64,  // 135: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	86,  // 136: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	79,  // 137: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	81,  // 138: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 139: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 140: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 141: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	88,  // 142: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	119, // [119:143] is the sub-list for method output_type
+	95,  // [95:119] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -8518,16 +9010,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[31].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[42].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[46].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[32].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   81,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

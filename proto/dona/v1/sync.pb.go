@@ -305,7 +305,10 @@ type SyncVariantsRequest struct {
 	Revision string         `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	Stable   *SyncedVariant `protobuf:"bytes,4,opt,name=stable,proto3" json:"stable,omitempty"`
 	// Absent unless a variant awaits its verdict, or was rejected and still runs.
-	Canary        *SyncedVariant `protobuf:"bytes,5,opt,name=canary,proto3" json:"canary,omitempty"`
+	Canary *SyncedVariant `protobuf:"bytes,5,opt,name=canary,proto3" json:"canary,omitempty"`
+	// The update can get no canary, and the request only keeps the host from starting a rollout
+	// of its own. It has no effect on a service without automatic rollouts.
+	Skipped       bool `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -373,6 +376,13 @@ func (x *SyncVariantsRequest) GetCanary() *SyncedVariant {
 		return x.Canary
 	}
 	return nil
+}
+
+func (x *SyncVariantsRequest) GetSkipped() bool {
+	if x != nil {
+		return x.Skipped
+	}
+	return false
 }
 
 type SyncedVariant struct {
@@ -559,13 +569,14 @@ const file_dona_v1_sync_proto_rawDesc = "" +
 	"\x12SyncEndpointsReply\x12(\n" +
 	"\x10previous_sync_id\x18\x01 \x01(\x06R\x0epreviousSyncId\x12\x1c\n" +
 	"\tconflicts\x18\x02 \x03(\tR\tconflicts\x12\x18\n" +
-	"\astandby\x18\x03 \x01(\bR\astandby\"\xc3\x01\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\"\xdd\x01\n" +
 	"\x13SyncVariantsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\tR\brevision\x12.\n" +
 	"\x06stable\x18\x04 \x01(\v2\x16.dona.v1.SyncedVariantR\x06stable\x12.\n" +
-	"\x06canary\x18\x05 \x01(\v2\x16.dona.v1.SyncedVariantR\x06canary\"9\n" +
+	"\x06canary\x18\x05 \x01(\v2\x16.dona.v1.SyncedVariantR\x06canary\x12\x18\n" +
+	"\askipped\x18\x06 \x01(\bR\askipped\"9\n" +
 	"\rSyncedVariant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\"N\n" +

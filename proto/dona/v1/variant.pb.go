@@ -203,8 +203,8 @@ type VariantStatus struct {
 	Outcome   VariantStatus_Outcome  `protobuf:"varint,5,opt,name=outcome,proto3,enum=dona.v1.VariantStatus_Outcome" json:"outcome,omitempty"`
 	Rollout   *RolloutStatus         `protobuf:"bytes,6,opt,name=rollout,proto3" json:"rollout,omitempty"`      // the latest one with this variant as the canary, if it is still kept
 	Automatic bool                   `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"` // the service has automatic rollouts
-	// The variant is no longer required, so its instances can stop. Only a recorded
-	// retirement, or a rollback that can no longer be undone, sets it.
+	// The variant is retired or quarantined and another one serves in its place, so its
+	// instances can stop.
 	Stop          bool  `protobuf:"varint,8,opt,name=stop,proto3" json:"stop,omitempty"`
 	RetireUnix    int64 `protobuf:"varint,9,opt,name=retire_unix,json=retireUnix,proto3" json:"retire_unix,omitempty"` // STANDBY: the earliest time of its retirement; 0 = none is planned
 	unknownFields protoimpl.UnknownFields

@@ -178,6 +178,59 @@ func (x *Adopted) GetHeld() bool {
 	return false
 }
 
+// store/restored: the latest restore from a backup, or adoption.
+type Restored struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceMs       int64                  `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // store clock, when a host first used the data
+	Unconfirmed   bool                   `protobuf:"varint,2,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`        // a backup was restored, and no operator has released it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Restored) Reset() {
+	*x = Restored{}
+	mi := &file_state_v1_host_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Restored) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Restored) ProtoMessage() {}
+
+func (x *Restored) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Restored.ProtoReflect.Descriptor instead.
+func (*Restored) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Restored) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *Restored) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
+}
+
 // store/replicas: how many replicas a hard write waits for, as the host says that set
 // it last. A change of it is in the audit chain of the hosts.
 type Replicas struct {
@@ -189,7 +242,7 @@ type Replicas struct {
 
 func (x *Replicas) Reset() {
 	*x = Replicas{}
-	mi := &file_state_v1_host_proto_msgTypes[2]
+	mi := &file_state_v1_host_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -201,7 +254,7 @@ func (x *Replicas) String() string {
 func (*Replicas) ProtoMessage() {}
 
 func (x *Replicas) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[2]
+	mi := &file_state_v1_host_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -214,7 +267,7 @@ func (x *Replicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicas.ProtoReflect.Descriptor instead.
 func (*Replicas) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Replicas) GetCount() uint32 {
@@ -235,7 +288,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_state_v1_host_proto_msgTypes[3]
+	mi := &file_state_v1_host_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -247,7 +300,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[3]
+	mi := &file_state_v1_host_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -260,7 +313,7 @@ func (x *Owner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owner.ProtoReflect.Descriptor instead.
 func (*Owner) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Owner) GetTrustDomain() string {
@@ -288,7 +341,7 @@ type HostPlugin struct {
 
 func (x *HostPlugin) Reset() {
 	*x = HostPlugin{}
-	mi := &file_state_v1_host_proto_msgTypes[4]
+	mi := &file_state_v1_host_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +353,7 @@ func (x *HostPlugin) String() string {
 func (*HostPlugin) ProtoMessage() {}
 
 func (x *HostPlugin) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[4]
+	mi := &file_state_v1_host_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +366,7 @@ func (x *HostPlugin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPlugin.ProtoReflect.Descriptor instead.
 func (*HostPlugin) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HostPlugin) GetKind() string {
@@ -388,7 +441,7 @@ type HostPlugins struct {
 
 func (x *HostPlugins) Reset() {
 	*x = HostPlugins{}
-	mi := &file_state_v1_host_proto_msgTypes[5]
+	mi := &file_state_v1_host_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -400,7 +453,7 @@ func (x *HostPlugins) String() string {
 func (*HostPlugins) ProtoMessage() {}
 
 func (x *HostPlugins) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[5]
+	mi := &file_state_v1_host_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -413,7 +466,7 @@ func (x *HostPlugins) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPlugins.ProtoReflect.Descriptor instead.
 func (*HostPlugins) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HostPlugins) GetPlugins() []*HostPlugin {
@@ -435,7 +488,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_state_v1_host_proto_msgTypes[6]
+	mi := &file_state_v1_host_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -447,7 +500,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[6]
+	mi := &file_state_v1_host_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -460,7 +513,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JobLease) GetHost() string {
@@ -494,7 +547,7 @@ type PluginTasks struct {
 
 func (x *PluginTasks) Reset() {
 	*x = PluginTasks{}
-	mi := &file_state_v1_host_proto_msgTypes[7]
+	mi := &file_state_v1_host_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -506,7 +559,7 @@ func (x *PluginTasks) String() string {
 func (*PluginTasks) ProtoMessage() {}
 
 func (x *PluginTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[7]
+	mi := &file_state_v1_host_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -519,7 +572,7 @@ func (x *PluginTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginTasks.ProtoReflect.Descriptor instead.
 func (*PluginTasks) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PluginTasks) GetTasks() []*v1.PluginTask {
@@ -549,7 +602,10 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04held\x18\x02 \x01(\bR\x04held\" \n" +
+	"\x04held\x18\x02 \x01(\bR\x04held\"G\n" +
+	"\bRestored\x12\x19\n" +
+	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12 \n" +
+	"\vunconfirmed\x18\x02 \x01(\bR\vunconfirmed\" \n" +
 	"\bReplicas\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"*\n" +
 	"\x05Owner\x12!\n" +
@@ -589,22 +645,23 @@ func file_state_v1_host_proto_rawDescGZIP() []byte {
 	return file_state_v1_host_proto_rawDescData
 }
 
-var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_state_v1_host_proto_goTypes = []any{
 	(*HostRecord)(nil),    // 0: state.v1.HostRecord
 	(*Adopted)(nil),       // 1: state.v1.Adopted
-	(*Replicas)(nil),      // 2: state.v1.Replicas
-	(*Owner)(nil),         // 3: state.v1.Owner
-	(*HostPlugin)(nil),    // 4: state.v1.HostPlugin
-	(*HostPlugins)(nil),   // 5: state.v1.HostPlugins
-	(*JobLease)(nil),      // 6: state.v1.JobLease
-	(*PluginTasks)(nil),   // 7: state.v1.PluginTasks
-	(*v1.PluginTask)(nil), // 8: dona.v1.PluginTask
+	(*Restored)(nil),      // 2: state.v1.Restored
+	(*Replicas)(nil),      // 3: state.v1.Replicas
+	(*Owner)(nil),         // 4: state.v1.Owner
+	(*HostPlugin)(nil),    // 5: state.v1.HostPlugin
+	(*HostPlugins)(nil),   // 6: state.v1.HostPlugins
+	(*JobLease)(nil),      // 7: state.v1.JobLease
+	(*PluginTasks)(nil),   // 8: state.v1.PluginTasks
+	(*v1.PluginTask)(nil), // 9: dona.v1.PluginTask
 }
 var file_state_v1_host_proto_depIdxs = []int32{
-	5, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
-	4, // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
-	8, // 2: state.v1.PluginTasks.tasks:type_name -> dona.v1.PluginTask
+	6, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
+	5, // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
+	9, // 2: state.v1.PluginTasks.tasks:type_name -> dona.v1.PluginTask
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
 	3, // [3:3] is the sub-list for extension type_name
@@ -623,7 +680,7 @@ func file_state_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_host_proto_rawDesc), len(file_state_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

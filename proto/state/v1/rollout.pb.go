@@ -74,6 +74,7 @@ type Rollout struct {
 	Previous            *Rollout                `protobuf:"bytes,53,opt,name=previous,proto3" json:"previous,omitempty"`                                         // the preceding rollout, while it awaits verification
 	Draw                *CohortDraw             `protobuf:"bytes,54,opt,name=draw,proto3" json:"draw,omitempty"`
 	FullShareFailures   uint32                  `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
+	Accepted            []string                `protobuf:"bytes,56,rep,name=accepted,proto3" json:"accepted,omitempty"`                                               // PROMOTED: the differences that had been accepted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -449,6 +450,13 @@ func (x *Rollout) GetFullShareFailures() uint32 {
 		return x.FullShareFailures
 	}
 	return 0
+}
+
+func (x *Rollout) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
 }
 
 type QueryFailures struct {
@@ -1363,11 +1371,156 @@ func (x *QueryResult) GetDigest() string {
 	return ""
 }
 
+// trial/<service>: the comparison of a failing promoted variant with its standby.
+type StandbyTrial struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId      string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`  // of the promotion
+	StartedMs      int64                  `protobuf:"varint,2,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"` // store clock
+	CountedSinceMs int64                  `protobuf:"varint,3,opt,name=counted_since_ms,json=countedSinceMs,proto3" json:"counted_since_ms,omitempty"`
+	Promoted       *StandbyTrial_Calls    `protobuf:"bytes,4,opt,name=promoted,proto3" json:"promoted,omitempty"`
+	Standby        *StandbyTrial_Calls    `protobuf:"bytes,5,opt,name=standby,proto3" json:"standby,omitempty"`
+	GivenUp        bool                   `protobuf:"varint,6,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // it is not repeated for this promotion
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *StandbyTrial) Reset() {
+	*x = StandbyTrial{}
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyTrial) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyTrial) ProtoMessage() {}
+
+func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyTrial.ProtoReflect.Descriptor instead.
+func (*StandbyTrial) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StandbyTrial) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *StandbyTrial) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *StandbyTrial) GetCountedSinceMs() int64 {
+	if x != nil {
+		return x.CountedSinceMs
+	}
+	return 0
+}
+
+func (x *StandbyTrial) GetPromoted() *StandbyTrial_Calls {
+	if x != nil {
+		return x.Promoted
+	}
+	return nil
+}
+
+func (x *StandbyTrial) GetStandby() *StandbyTrial_Calls {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+func (x *StandbyTrial) GetGivenUp() bool {
+	if x != nil {
+		return x.GivenUp
+	}
+	return false
+}
+
+type StandbyTrial_Calls struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
+	Unusual       uint64                 `protobuf:"varint,3,opt,name=unusual,proto3" json:"unusual,omitempty"` // failed, or with another symptom of the compare gate
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyTrial_Calls) Reset() {
+	*x = StandbyTrial_Calls{}
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyTrial_Calls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyTrial_Calls) ProtoMessage() {}
+
+func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyTrial_Calls.ProtoReflect.Descriptor instead.
+func (*StandbyTrial_Calls) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13, 0}
+}
+
+func (x *StandbyTrial_Calls) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *StandbyTrial_Calls) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *StandbyTrial_Calls) GetUnusual() uint64 {
+	if x != nil {
+		return x.Unusual
+	}
+	return 0
+}
+
 var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"\xba\x0f\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"\xd6\x0f\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1429,7 +1582,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0fwithdrawn_share\x184 \x01(\rR\x0ewithdrawnShare\x12-\n" +
 	"\bprevious\x185 \x01(\v2\x11.state.v1.RolloutR\bprevious\x12(\n" +
 	"\x04draw\x186 \x01(\v2\x14.state.v1.CohortDrawR\x04draw\x12.\n" +
-	"\x13full_share_failures\x187 \x01(\rR\x11fullShareFailures\">\n" +
+	"\x13full_share_failures\x187 \x01(\rR\x11fullShareFailures\x12\x1a\n" +
+	"\baccepted\x188 \x03(\tR\baccepted\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
@@ -1516,7 +1670,20 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	" \x01(\fR\x05state\x12\x16\n" +
 	"\x06plugin\x18\v \x01(\tR\x06plugin\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x12\x16\n" +
-	"\x06digest\x18\r \x01(\tR\x06digestB\x96\x01\n" +
+	"\x06digest\x18\r \x01(\tR\x06digest\"\xd4\x02\n" +
+	"\fStandbyTrial\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x02 \x01(\x03R\tstartedMs\x12(\n" +
+	"\x10counted_since_ms\x18\x03 \x01(\x03R\x0ecountedSinceMs\x128\n" +
+	"\bpromoted\x18\x04 \x01(\v2\x1c.state.v1.StandbyTrial.CallsR\bpromoted\x126\n" +
+	"\astandby\x18\x05 \x01(\v2\x1c.state.v1.StandbyTrial.CallsR\astandby\x12\x19\n" +
+	"\bgiven_up\x18\x06 \x01(\bR\agivenUp\x1aO\n" +
+	"\x05Calls\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +
+	"\aunusual\x18\x03 \x01(\x04R\aunusualB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -1531,7 +1698,7 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
 	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
@@ -1546,25 +1713,27 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*Histogram)(nil),              // 10: state.v1.Histogram
 	(*QueryRun)(nil),               // 11: state.v1.QueryRun
 	(*QueryResult)(nil),            // 12: state.v1.QueryResult
-	(*v1.StartRolloutRequest)(nil), // 13: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 14: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 15: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),             // 16: state.v1.CohortDraw
-	(*v1.OpenCalls)(nil),           // 17: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 18: dona.v1.Verdict
+	(*StandbyTrial)(nil),           // 13: state.v1.StandbyTrial
+	(*StandbyTrial_Calls)(nil),     // 14: state.v1.StandbyTrial.Calls
+	(*v1.StartRolloutRequest)(nil), // 15: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 16: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 17: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),             // 18: state.v1.CohortDraw
+	(*v1.OpenCalls)(nil),           // 19: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 20: dona.v1.Verdict
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	13, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	14, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	14, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	15, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	14, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	15, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	16, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	16, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	17, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	16, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	15, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	17, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	16, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	18, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
 	3,  // 9: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	17, // 10: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	19, // 10: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
 	10, // 11: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
 	10, // 12: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
 	10, // 13: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
@@ -1577,12 +1746,14 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	9,  // 20: state.v1.Window.buckets:type_name -> state.v1.Bucket
 	10, // 21: state.v1.Bucket.calls:type_name -> state.v1.Histogram
 	12, // 22: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	18, // 23: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	20, // 23: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	14, // 24: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	14, // 25: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -1597,7 +1768,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

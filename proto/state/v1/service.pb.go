@@ -677,8 +677,9 @@ func (x *EndpointState) GetFailure() string {
 // svc/<service>/lastresort. Best-effort.
 type LastResortState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Silent        []*SilentEndpoint      `protobuf:"bytes,1,rep,name=silent,proto3" json:"silent,omitempty"`                // oldest first
-	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"` // store clock, when a caller last reported a last-resort call
+	Silent        []*SilentEndpoint      `protobuf:"bytes,1,rep,name=silent,proto3" json:"silent,omitempty"`                                                                                                // oldest first
+	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`                                                                                 // store clock, when a caller last reported a last-resort call
+	ServedMs      map[string]int64       `protobuf:"bytes,3,rep,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by variant: store clock, of a recent last-resort call that succeeded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -725,6 +726,13 @@ func (x *LastResortState) GetUsedMs() int64 {
 		return x.UsedMs
 	}
 	return 0
+}
+
+func (x *LastResortState) GetServedMs() map[string]int64 {
+	if x != nil {
+		return x.ServedMs
+	}
+	return nil
 }
 
 // An endpoint whose lease ended without a deregistration. Times are by the store's clock.
@@ -1132,7 +1140,10 @@ type VariantRecord struct {
 	SeenMs             int64                    `protobuf:"varint,10,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`                                      // WAITING: store clock, since when
 	Rolling            bool                     `protobuf:"varint,11,opt,name=rolling,proto3" json:"rolling,omitempty"`                                                  // a controller runs it in a rolling update, so it cannot grow before its promotion
 	Image              string                   `protobuf:"bytes,12,opt,name=image,proto3" json:"image,omitempty"`
-	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"` // its processes when a promotion replaced it
+	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"`                                             // its processes when a promotion replaced it
+	FailureLimit       float64                  `protobuf:"fixed64,14,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`           // a standby: the share of failed calls above which its successor is failing; 0 = unknown
+	FailingSuccessor   string                   `protobuf:"bytes,15,opt,name=failing_successor,json=failingSuccessor,proto3" json:"failing_successor,omitempty"` // a standby: the variant that was seen failing and has not recovered
+	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                      // WAITING: it reconnected after a restore, so its place in the history means nothing
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1256,6 +1267,27 @@ func (x *VariantRecord) GetServed() *Leftovers {
 		return x.Served
 	}
 	return nil
+}
+
+func (x *VariantRecord) GetFailureLimit() float64 {
+	if x != nil {
+		return x.FailureLimit
+	}
+	return 0
+}
+
+func (x *VariantRecord) GetFailingSuccessor() string {
+	if x != nil {
+		return x.FailingSuccessor
+	}
+	return ""
+}
+
+func (x *VariantRecord) GetUnordered() bool {
+	if x != nil {
+		return x.Unordered
+	}
+	return false
 }
 
 // svc/<service>/flag/<key>; index svc/<service>/flag.
@@ -1858,6 +1890,67 @@ func (x *Planning) GetRefreshMs() int64 {
 	return 0
 }
 
+// callers/<service>: what the callers of all hosts have reported. Times are by the hosts' wall clocks.
+type CallerLog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Callers       []*v1.CallerStatus     `protobuf:"bytes,1,rep,name=callers,proto3" json:"callers,omitempty"`
+	Errors        []*v1.EndpointError    `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"` // oldest first
+	Outage        *v1.Outage             `protobuf:"bytes,3,opt,name=outage,proto3" json:"outage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerLog) Reset() {
+	*x = CallerLog{}
+	mi := &file_state_v1_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerLog) ProtoMessage() {}
+
+func (x *CallerLog) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
+func (*CallerLog) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *CallerLog) GetCallers() []*v1.CallerStatus {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+func (x *CallerLog) GetErrors() []*v1.EndpointError {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+func (x *CallerLog) GetOutage() *v1.Outage {
+	if x != nil {
+		return x.Outage
+	}
+	return nil
+}
+
 var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
@@ -1927,10 +2020,14 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\afailure\x18\r \x01(\tR\afailure\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdf\x01\n" +
 	"\x0fLastResortState\x120\n" +
 	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
-	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\"\xb8\x01\n" +
+	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12D\n" +
+	"\tserved_ms\x18\x03 \x03(\v2'.state.v1.LastResortState.ServedMsEntryR\bservedMs\x1a;\n" +
+	"\rServedMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb8\x01\n" +
 	"\x0eSilentEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12#\n" +
@@ -1964,7 +2061,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa7\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x05\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -1981,7 +2078,10 @@ const file_state_v1_service_proto_rawDesc = "" +
 	" \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\arolling\x18\v \x01(\bR\arolling\x12\x14\n" +
 	"\x05image\x18\f \x01(\tR\x05image\x12+\n" +
-	"\x06served\x18\r \x01(\v2\x13.state.v1.LeftoversR\x06served\"X\n" +
+	"\x06served\x18\r \x01(\v2\x13.state.v1.LeftoversR\x06served\x12#\n" +
+	"\rfailure_limit\x18\x0e \x01(\x01R\ffailureLimit\x12+\n" +
+	"\x11failing_successor\x18\x0f \x01(\tR\x10failingSuccessor\x12\x1c\n" +
+	"\tunordered\x18\x10 \x01(\bR\tunordered\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
@@ -2035,7 +2135,11 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\buntil_ms\x18\x03 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06inputs\x18\x04 \x01(\fR\x06inputs\x12\x1d\n" +
 	"\n" +
-	"refresh_ms\x18\x05 \x01(\x03R\trefreshMsB\x96\x01\n" +
+	"refresh_ms\x18\x05 \x01(\x03R\trefreshMs\"\x95\x01\n" +
+	"\tCallerLog\x12/\n" +
+	"\acallers\x18\x01 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
+	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12'\n" +
+	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outageB\x96\x01\n" +
 	"\fcom.state.v1B\fServiceProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -2051,7 +2155,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),      // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),           // 1: state.v1.ServiceHead
@@ -2078,48 +2182,57 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*Policy)(nil),                // 22: state.v1.Policy
 	(*PlanState)(nil),             // 23: state.v1.PlanState
 	(*Planning)(nil),              // 24: state.v1.Planning
-	nil,                           // 25: state.v1.EndpointState.LabelsEntry
-	nil,                           // 26: state.v1.VariantHistory.SyncedEntry
-	(v1.Reason)(0),                // 27: dona.v1.Reason
-	(*v1.Endpoint)(nil),           // 28: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0), // 29: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),             // 30: state.v1.Leftovers
-	(*v1.FlagRule)(nil),           // 31: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),           // 32: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),      // 33: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 34: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 35: dona.v1.Plan
+	(*CallerLog)(nil),             // 25: state.v1.CallerLog
+	nil,                           // 26: state.v1.EndpointState.LabelsEntry
+	nil,                           // 27: state.v1.LastResortState.ServedMsEntry
+	nil,                           // 28: state.v1.VariantHistory.SyncedEntry
+	(v1.Reason)(0),                // 29: dona.v1.Reason
+	(*v1.Endpoint)(nil),           // 30: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0), // 31: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),             // 32: state.v1.Leftovers
+	(*v1.FlagRule)(nil),           // 33: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),           // 34: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),      // 35: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),      // 36: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),               // 37: dona.v1.Plan
+	(*v1.CallerStatus)(nil),       // 38: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),      // 39: dona.v1.EndpointError
+	(*v1.Outage)(nil),             // 40: dona.v1.Outage
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	27, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	28, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	25, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	29, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	30, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	26, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	28, // 6: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	13, // 7: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	13, // 8: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	15, // 9: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	26, // 10: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	0,  // 11: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	29, // 12: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	30, // 13: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	31, // 14: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	32, // 15: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	18, // 16: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	18, // 17: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	31, // 18: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	32, // 19: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	33, // 20: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	21, // 21: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	34, // 22: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	35, // 23: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	27, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	30, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	15, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	28, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	0,  // 12: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	31, // 13: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	32, // 14: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	33, // 15: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	34, // 16: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	18, // 17: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	18, // 18: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	33, // 19: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	34, // 20: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	35, // 21: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	21, // 22: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	36, // 23: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	37, // 24: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	38, // 25: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	39, // 26: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	40, // 27: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2135,7 +2248,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
