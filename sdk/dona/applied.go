@@ -30,11 +30,9 @@ func (s *Service) apply(program *decide.Program) {
 		}
 	}
 	s.calls.Update(ids, program.Withdrawn)
-	s.calls.Routes.Update(s.held.snapshot.Config().GetWeights())
 	s.outliers.retain(program)
-	st := &state{program: program}
-	s.guard.Store(nil)
-	s.current.Store(st)
+	st := &state{program: program, trial: standbyOnTrial(s.held.snapshot.Config())}
+	s.routeBy(st)
 
 	s.confirmed.mu.Lock()
 	defer s.confirmed.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 // guardFailures is how many of a variant's last 32 calls must fail before it is suspect.
 const guardFailures = 5
 
-// canaryGuard stands in for rollout analysis while no host confirms the snapshot. It moves
-// this client's traffic off a canary that fails at least twice as often as stable, and
-// back if stable then does no better. A confirmed snapshot discards it.
+// canaryGuard stands in for rollout analysis while no host can act on this client's reports.
+// It moves the client's traffic off a canary that fails at least twice as often as stable,
+// and back if stable then does no better, or a host takes over. A new snapshot replaces it.
 type canaryGuard struct {
 	variant          string
 	normal, avoiding *state
@@ -41,15 +41,24 @@ func (r *recentCalls) failures() int { return bits.OnesCount32(r.failed) }
 func (r *recentCalls) rate() float64 { return float64(r.failures()) / float64(max(r.count, 1)) }
 
 // useStale routes by the held snapshot, marked as stale. Only the watch calls it.
-func (s *Service) useStale() {
-	normal, config := &state{program: s.held.program, stale: true}, s.held.snapshot.Config()
+func (s *Service) useStale() { s.routeBy(&state{program: s.held.program, stale: true}) }
+
+// routeBy makes a state of the held snapshot current, with a guard if it has a canary.
+func (s *Service) routeBy(normal *state) {
+	config := s.held.snapshot.Config()
+	normal.silent = silentIDs(config)
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {
 		canary := config.Weights[at].Variant
 		if program, err := s.compile(demote(config, canary)); err == nil {
-			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: true}}
+			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: normal.stale, silent: normal.silent}}
 		}
+	}
+	if old := s.guard.Load(); guard != nil && old != nil && old.variant == guard.variant && s.current.Load() == old.avoiding {
+		old.mu.Lock()
+		guard.canary, guard.stable = old.canary, old.stable // so that one more failure is enough
+		old.mu.Unlock()
 	}
 	s.guard.Store(guard)
 	s.current.Store(normal)
@@ -69,12 +78,18 @@ func demote(config *donav1.ConfigSnapshot, canary string) *donav1.ConfigSnapshot
 }
 
 func (g *canaryGuard) observe(s *Service, variant string, success bool) {
+	if !g.normal.stale && !s.client.reporter.Unattended(s.name) {
+		if s.current.Load() == g.avoiding {
+			s.current.CompareAndSwap(g.avoiding, g.normal)
+		}
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if variant == g.variant {
 		g.canary.add(success)
 		if !success && g.canary.failures() >= guardFailures && g.canary.rate() >= 2*g.stable.rate() && s.current.CompareAndSwap(g.normal, g.avoiding) {
-			s.client.opts.log.Warn("avoiding a failing canary until a host is reachable", "service", s.name, "variant", g.variant)
+			s.client.opts.log.Warn("avoiding a failing canary until a host can roll it back", "service", s.name, "variant", g.variant)
 		}
 		return
 	}

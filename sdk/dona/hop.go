@@ -45,8 +45,9 @@ type hop struct {
 	visit   *visit                    // set by sendSticky, which makes the first pick
 
 	// Results of send.
-	endpoint Endpoint // of the last attempt
-	attempts int
+	endpoint     Endpoint // of the last attempt
+	attempts     int
+	triedStandby bool
 }
 
 // send tries up to maxAttempts endpoints that do not refuse the connection. The third
@@ -59,6 +60,7 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 		closeBody(body)
 		return nil, err
 	}
+	h.tryStandby(req, &a.pick)
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
 		h.attempts++
@@ -104,4 +106,27 @@ func (h *hop) pick(ctx context.Context) (Pick, error) {
 		return pick, err
 	}
 	return h.service.Pick(ctx, h.request)
+}
+
+// pickVariant picks an endpoint of the variant that matches, as [decide.Program.Revisit] does.
+func (h *hop) pickVariant(ctx context.Context, fallback bool, matches func(variant string) bool) (pick Pick, ok bool) {
+	s := h.service
+	st := s.current.Load()
+	p := st.program
+	res := p.Revisit(&h.request, fallback, matches)
+	if res.Load == nil {
+		return pick, false
+	}
+	if !s.acquire(st, &h.request, &res) {
+		return h.pickVariant(ctx, fallback, matches)
+	}
+	if res.View.Constrained() {
+		s.client.reporter.Decision(p, &res, "", h.request.ID) // for the residency audit
+	}
+	pick = Pick{Endpoint: p.Endpoint(res.Endpoint), service: s, program: p, index: res.Endpoint, load: res.Load}
+	pick.Decision = Decision{Kind: res.Kind, Variant: pick.Endpoint.Variant, Reason: res.Reason, ConfigVersion: p.Version(), Stale: st.stale}
+	if s.client.opts.observer != nil {
+		pick.ended = s.observe(ctx, p, res, h.request.Unit, pick)
+	}
+	return pick, true
 }

@@ -25,6 +25,7 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	if base != nil {
 		return u
 	}
+	u.service.probeSilent()
 	var config *tls.Config
 	if i.config.TLS != nil {
 		config = i.config.TLS(service).Clone()

@@ -23,6 +23,7 @@ type assignment struct {
 	client uint32 // 0 = no unit
 	share  uint16 // the canary's, in basis points
 	pinned bool   // the request stayed with the variant of its page instead
+	trial  bool   // a standby trial assigned it, and share is the standby's
 }
 
 func newAssignment(key uint64, share uint16, unit string) assignment {
@@ -52,7 +53,7 @@ func (p *Pick) sample(route string) report.Sample {
 	if a.share == 0 || !p.service.sampler.selects() {
 		return report.Sample{}
 	}
-	return report.Sample{Share: a.share, Client: a.client, Pinned: a.pinned, Route: route}
+	return report.Sample{Share: a.share, Client: a.client, Pinned: a.pinned, Trial: a.trial, Route: route}
 }
 
 // sample adds the details of an HTTP exchange. complete means that the whole body was read.

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
@@ -20,7 +21,7 @@ type Service struct {
 	refused error // the name is wrong, or the client was closed
 
 	current         atomic.Pointer[state]
-	guard           atomic.Pointer[canaryGuard] // nil unless a rollout's snapshot is stale
+	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
 	cookieKey       atomic.Pointer[[]byte] // nil until a snapshot has one
@@ -29,6 +30,7 @@ type Service struct {
 	outliers  outliers
 	sampler   sampler
 	confirmed confirmations
+	probing   sync.Once
 
 	readyOnce, freshOnce sync.Once
 	ready                chan struct{} // closed with the first snapshot, from anywhere
@@ -50,6 +52,8 @@ type Service struct {
 type state struct {
 	program *decide.Program
 	stale   bool
+	trial   *donav1.VariantWeight // the standby that is being tried, or nil
+	silent  map[string]bool       // by endpoint ID
 }
 
 // watchStatus is what the watch last saw.
@@ -117,6 +121,9 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error 
 		s.client.reporter.Decision(p, &res, req.Unit, req.ID)
 	}
 	if res.Err != nil {
+		if res.Kind == KindUnavailable && len(req.Tried) == 0 || p.Endpoints() == 0 {
+			s.client.reporter.Unroutable(s.name)
+		}
 		if s.client.opts.observer != nil {
 			s.observe(ctx, p, res, req.Unit, *pick)
 		}

@@ -42,7 +42,9 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Respo
 	}
 	changed := !v.fromPage && !v.missing(resp) && (len(v.tags) == 0 || v.tags[0] != served)
 	others := slices.DeleteFunc(slices.Clone(v.tags), func(tag string) bool { return tag == served })
-	if changed {
+	if changed && h.triedStandby { // the page gets its assets from the standby, but must not post to it
+		v.setCookie(req, resp, slices.Compact([]string{current, served}))
+	} else if changed {
 		v.setCookie(req, resp, slices.Insert(others, 0, served))
 	} else if v.issued {
 		v.setCookie(req, resp, nil)
@@ -64,23 +66,9 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Respo
 
 // revisit sets v.next to an endpoint of a tag's variant, if the variant may still serve.
 func (v *visit) revisit(ctx context.Context, h *hop, tag string, fallback bool) bool {
-	s := v.service
-	st := s.current.Load()
-	p := st.program
-	res := p.Revisit(&h.request, fallback, func(variant string) bool { return hmac.Equal([]byte(v.tag(variant)), []byte(tag)) })
-	if res.Load == nil {
-		return false
+	pick, ok := h.pickVariant(ctx, fallback, func(variant string) bool { return hmac.Equal([]byte(v.tag(variant)), []byte(tag)) })
+	if ok {
+		v.next = pick
 	}
-	if !s.acquire(st, &h.request, &res) {
-		return v.revisit(ctx, h, tag, fallback)
-	}
-	if res.View.Constrained() {
-		s.client.reporter.Decision(p, &res, "", h.request.ID) // for the residency audit
-	}
-	v.next = Pick{Endpoint: p.Endpoint(res.Endpoint), service: s, program: p, index: res.Endpoint, load: res.Load}
-	v.next.Decision = Decision{Kind: res.Kind, Variant: v.next.Endpoint.Variant, Reason: res.Reason, ConfigVersion: p.Version(), Stale: st.stale}
-	if s.client.opts.observer != nil {
-		v.next.ended = s.observe(ctx, p, res, h.request.Unit, v.next)
-	}
-	return true
+	return ok
 }

@@ -65,6 +65,9 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, fmt.Errorf("TransportConfig.Timeout must not be negative, got %v", t.config.Timeout)
 	}
 	h := &hop{service: t.client.Service(req.URL.Host), request: t.config.Request(req), timeout: t.config.Timeout, failure: t.config.Failure}
+	if t.config.Base == nil {
+		h.service.probeSilent()
+	}
 	if req.URL.Scheme != "https" {
 		return h.send(t.plain, req)
 	}

@@ -52,6 +52,7 @@ func Save(dir string, s *SVID) error {
 		if err := atomicfile.Write(filepath.Join(dir, f.staged), f.text); err != nil {
 			return err
 		}
+		keepAccess(filepath.Join(dir, f.name), filepath.Join(dir, f.staged))
 	}
 	for _, f := range files {
 		if err := os.Rename(filepath.Join(dir, f.staged), filepath.Join(dir, f.name)); err != nil {

@@ -153,14 +153,14 @@ func (r *Reporter) gatherMore() (closing bool) {
 
 // take ends the gathering of a batch; nil when there is nothing to say.
 func (r *Reporter) take() *donav1.StatsBatch {
-	uses := r.takeUses()
+	uses, problems := r.takeUses(), r.takeProblems()
 	r.mu.Lock()
 	g := r.next
 	applied := r.applied
 	open := r.takeOpen(maxItems - maxApplied - g.items())
 	r.urgent, r.taken = false, time.Now()
 	r.unacked = g.items()+len(applied)+len(open) > 0
-	if !r.unacked && len(uses) == 0 {
+	if !r.unacked && len(uses)+len(problems) == 0 {
 		r.mu.Unlock()
 		return nil
 	}
@@ -169,7 +169,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	if g.gap {
 		r.gap.Store(true)
 	}
-	b := &donav1.StatsBatch{Open: open, FlagUses: uses}
+	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems}
 	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {
@@ -205,7 +205,10 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 	retry := backoff.Backoff{Random: r.cfg.Random}
 	merged := mergedExposures(b)
 	items := merged + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
+	overdue := time.AfterFunc(unansweredAfter, func() { r.unanswered.Store(true) })
+	defer overdue.Stop()
 	lose := func(why error) {
+		r.unanswered.Store(true)
 		r.dropped.Add(items)
 		if items > 0 || len(b.Applied)+len(b.Open) > 0 { // flag uses are best effort
 			r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
@@ -217,6 +220,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		ack, err := r.cfg.Send(ctx, try, b)
 		cancel()
 		if err == nil {
+			r.noteAttended(b, ack)
 			lost := min(uint64(ack.GetDropped()), items)
 			uncounted := uint64(0)
 			if r.counted = ack.GetExposureCounts(); !r.counted && merged > 0 { // a failover to an older host

@@ -74,7 +74,11 @@ type Reporter struct {
 	due     chan struct{}                  // something waits to be sent
 	there   chan struct{}                  // a host has just been heard of
 
-	uses flagUses
+	uses     flagUses
+	problems problems
+
+	unanswered atomic.Bool // the latest batch is overdue or was rejected
+	unattended sync.Map    // services; see ReportAck.unattended_services
 
 	closing    chan struct{}
 	closeOnce  sync.Once
@@ -96,6 +100,7 @@ func New(cfg Config) *Reporter {
 		r.rings[i] = &ring{}
 	}
 	r.uses.programs, r.uses.taken = map[string]*decide.Program{}, map[[2]string]*donav1.FlagUse{}
+	r.problems.byService = map[string]*donav1.RoutingProblems{}
 	r.newID()
 	r.sendCtx, r.sendCancel = context.WithCancelCause(context.Background())
 	go r.fold()

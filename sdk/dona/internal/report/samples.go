@@ -17,7 +17,7 @@ type Sample struct {
 	Client uint32
 	Share  uint16
 
-	Pinned, Empty, RedirectLoop, ForeignAsset bool
+	Pinned, Empty, RedirectLoop, ForeignAsset, Trial bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -55,6 +55,6 @@ func (r *Reporter) addSample(call sampledCall) bool {
 func (s Sample) proto() *donav1.CallSample {
 	return &donav1.CallSample{
 		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, routename.MaxLen),
-		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset,
+		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
 	}
 }
