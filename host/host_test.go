@@ -246,7 +246,7 @@ func TestHost(t *testing.T) {
 
 // rare are metrics that exist once something has gone wrong, or has upstreams.
 var rare = map[string]bool{
-	"dona_notifications_total": true, "dona_variant_error_ratio": true, "dona_variant_latency_seconds": true,
+	"dona_service_outage": true, "dona_notifications_total": true, "dona_variant_error_ratio": true, "dona_variant_latency_seconds": true,
 	"dona_plugin_exits_total": true, "dona_plugin_shed_total": true,
 	"dona_plugin_rejected_answers_total": true, "dona_plugin_log_lines_dropped_total": true,
 	"dona_pool_proxies": true, "dona_pool_source_entries": true, "dona_pool_excluded_proxies": true,

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/internal/auditjobs"
+	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/internal/loop"
 	"github.com/dodona-project/dodona/host/internal/notify"
 	"github.com/dodona-project/dodona/host/internal/pluginadapter"
@@ -98,7 +99,7 @@ func (h *Host) wire() error {
 	var deployments *delivery.Controller
 	rollouts := rollout.New(rollout.Options{
 		Store: actions, Service: plane, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,
-		Heartbeat: c.Heartbeat, Logger: h.log, Registerer: h.metrics, Changed: notifier.RolloutChanged,
+		Heartbeat: c.Heartbeat, Logger: h.log, Registerer: h.metrics, Changed: notifier.RolloutChanged, LastRestore: st.Cluster.LastRestore,
 		Ended: func(tx store.Tx, service string, end rollout.End) error {
 			return deployments.RolloutEnded(tx, service, end)
 		},
@@ -114,8 +115,13 @@ func (h *Host) wire() error {
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
 		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
+		Alarms: h.alarms.BySource,
 	}
+	tracker := callers.NewTracker(st.Store, st.HostID, plane.Exists)
+	control.Reports.Observe = tracker.Observe
+	h.metrics.MustRegister(tracker)
 
+	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("plugins", h.plugins.Alarms)
 	h.alarms.Poll("audit", st.Audit.Damaged)
 	h.alarms.Poll("rollout", rollouts.Alarms)
@@ -142,6 +148,7 @@ func (h *Host) wire() error {
 		loop.New("pool", p.pool.Run),
 		loop.New("supply", supplier.Run),
 		loop.New("reports", control.Reports.Run),
+		loop.New("callers", tracker.Run),
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
 		Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,

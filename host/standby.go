@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/internal/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/loop"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/restoremark"
 )
 
 const (
@@ -28,6 +31,9 @@ func (h *Host) loadState(ctx context.Context) (err error) {
 		}
 	}
 	if err := h.store.Cluster.Claim(ctx); err != nil {
+		return err
+	}
+	if err := restoremark.Take(h.config.DataDir, func() error { return h.store.Cluster.RecordRestore(ctx) }); err != nil {
 		return err
 	}
 	if h.signer == nil {
@@ -95,8 +101,11 @@ func (h *Host) waiting() []string {
 
 // storeAlarms omits standby unless the store is ready, because any other state explains it.
 func (h *Host) storeAlarms() (lines []string) {
-	if h.store.Store.Info().State == "ready" {
+	switch state := h.store.Store.Info().State; {
+	case state == "ready":
 		lines = h.waiting()
+	case strings.HasPrefix(state, replication.State):
+		lines = []string{"the store has too few replicas: rollbacks and kill switches apply but are not replicated, and other changes are rejected; start the missing Redis nodes"}
 	}
 	return append(lines, h.store.SpaceAlarms()...)
 }

@@ -4,8 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
@@ -31,6 +32,8 @@ type ControlPlane struct {
 	Redact func(*donav1.ServicePolicy) *donav1.ServicePolicy
 	// RedactConfig does the same for one plugin's configuration. Optional.
 	RedactConfig func(plugins.ID, *structpb.Struct) *structpb.Struct
+	// Alarms returns this host's alarms by source. Optional.
+	Alarms func() map[string][]string
 
 	Store    store.Store
 	Audit    *audit.Log

@@ -4,17 +4,19 @@ import (
 	"context"
 	"encoding/hex"
 	"slices"
+	"strings"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Clock tells the wall clock's time, by which clients' times are judged.
@@ -75,7 +77,11 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.Config, reply.Warnings = withoutCookieKey(built.Config), built.Warnings(reply.Stats)
-		return s.Plane.AddVariantStatus(tx, built, reply)
+		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
+			return err
+		}
+		reply.Health, err = callers.Explain(tx, s.Plane, reply)
+		return err
 	})
 	if err != nil {
 		return nil, nil, err
@@ -83,9 +89,27 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 	if s.Redact != nil {
 		reply.Policy = s.Redact(reply.Policy)
 	}
-	reply.Watchers = s.watchers(name)
+	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.alarmsFor(name)
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
+}
+
+// alarmsFor returns the alarms that can explain a service's trouble. It omits those that name
+// other services, which the caller may not be allowed to see.
+func (s *ControlPlane) alarmsFor(service string) (lines []string) {
+	if s.Alarms == nil {
+		return nil
+	}
+	active := s.Alarms()
+	for _, text := range slices.Concat(active["rollout"], active["controller"]) {
+		if text, ok := strings.CutPrefix(text, "service "+service+": "); ok {
+			lines = append(lines, text)
+		}
+	}
+	if state := s.Store.Info().State; state != "ready" {
+		lines = append(lines, "store: "+strings.TrimPrefix(state, "store: "))
+	}
+	return append(lines, active["adoption"]...)
 }
 
 func (s *ControlPlane) watchers(service string) *donav1.WatcherSummary {

@@ -30,7 +30,7 @@ type StoreOperations struct {
 
 	BackupArchive func(w io.Writer) error // only the archived audit segments
 
-	// Release ends the hold that follows an adoption; nil if the store is not shared.
+	// Release ends the hold that follows an adoption or a restore. Optional.
 	Release func(ctx context.Context, actor, reason string) (released bool, err error)
 }
 
@@ -71,7 +71,7 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 	return h, nil
 }
 
-// ReleaseStore lets clients have the configuration of an adopted store.
+// ReleaseStore confirms the data of an adopted or restored store.
 func (s *HostAdmin) ReleaseStore(ctx context.Context, req *donav1.ReleaseStoreRequest) (*donav1.ReleaseStoreReply, error) {
 	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil {
 		return nil, err

@@ -35,6 +35,7 @@ type variantKey struct{ service, variant string }
 
 type variantFeed struct {
 	last *donav1.VariantStatus // used only by poll
+	read time.Time             // likewise
 
 	// Guarded by variantsServer.mu.
 	watchers int
@@ -131,16 +132,24 @@ func (s *variantsServer) due(changed []string, all bool) (due map[variantKey]*va
 	}
 	due = map[variantKey]*variantFeed{}
 	for key, f := range s.feeds {
-		if _, found := slices.BinarySearch(changed, key.service); found || all || f.joined {
+		if _, found := slices.BinarySearch(changed, key.service); found || all || f.joined || f.awaitsStop() {
 			due[key] = f
 		}
 	}
 	return due, true
 }
 
+// awaitsStop reports whether it is time to read a variant whose stop is blocked. The evidence
+// for a stop, such as call statistics, changes without a notification.
+func (f *variantFeed) awaitsStop() bool {
+	state := f.last.GetState()
+	return (state == donav1.VariantStatus_STATE_RETIRED || state == donav1.VariantStatus_STATE_QUARANTINED) && !f.last.Stop && time.Since(f.read) >= time.Second
+}
+
 // refresh reads a variant, and wakes its watchers if it has changed or one of them is new.
 func (s *variantsServer) refresh(ctx context.Context, key variantKey, f *variantFeed) {
 	update := s.claim(f, true)
+	f.read = time.Now()
 	var status *donav1.VariantStatus
 	err := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		status, err = s.c.Rollouts.VariantStatus(tx, key.service, key.variant)

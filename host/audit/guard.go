@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -33,7 +34,7 @@ func (g guarded) Update(ctx context.Context, d store.Durability, fn func(tx stor
 	}
 	within, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	err := g.Store.Update(within, d, fn)
+	err := replication.Update(within, g.Store, fn)
 	if err == nil {
 		return nil
 	}

@@ -39,6 +39,7 @@ var kinds = func() map[string][]string {
 		"rollout.abort":      rolloutKeys,
 		"rollout.supersede":  rolloutKeys,
 		"variant.retire":     "variant reason",
+		"variant.trial":      "variant percent reason",
 		"variant.sync":       "stable canary image",
 		"difference.accept":  "id variant differences reason",
 		"quarantine.lift":    "variant reason",

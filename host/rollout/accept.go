@@ -60,7 +60,7 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 		return refusal.Field("differences", "must have at most %d entries, got %d", maxDifferences, n)
 	}
 	for i, text := range req.GetDifferences() {
-		if err := cmp.Or(comparison.CheckDifference(text), limits.Text(text, limits.ReasonLen)); err != nil {
+		if err := cmp.Or(comparison.CheckDifference(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
 			return refusal.Field(fmt.Sprintf("differences[%d]", i), "%v; got %s", err, limits.Quote(text))
 		}
 	}
@@ -120,7 +120,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 		return err
 	}
 	switch {
-	case phase.Live() && len(all) > len(accepted.of(variant)): // the counts so far include the difference
+	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted.of(variant)): // the counts so far include the difference
 		return cmp.Or(tx.Delete(comparisonKey(service, r.GetId())), tx.Delete(runKey(service, planOf(r.GetSpec()).compareGate())))
 	case phase == RolledBack && comparison.Covers(all, found):
 		return c.retryAccepted(tx, actor, service, variant)

@@ -22,8 +22,8 @@ func (s State) alarm() string {
 	return ""
 }
 
-// Alarms lists the deferred rollbacks and exceeded progress deadlines as of the
-// last tick, by service.
+// Alarms lists the deferred rollbacks, exceeded progress deadlines, failing successors and
+// releases that wait after a restore, by service and as of the last tick.
 func (c *Controller) Alarms() (lines []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/lifecycle"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -19,11 +21,17 @@ import (
 const (
 	startTimeout = 30 * time.Second // for the plugins and the transaction of an automatic start
 	startRetry   = 5 * time.Second
+	// reconnectTime is how long after a restore a variant that seems new may only be reconnecting.
+	reconnectTime = time.Minute
 )
 
-// reconcileVariants retires the variants that are due, and starts automatic rollouts.
-func (c *Controller) reconcileVariants(ctx context.Context, services []string) {
+// reconcileVariants watches promoted variants, retires those that are due, and starts
+// automatic rollouts. It adds to alarms, by service.
+func (c *Controller) reconcileVariants(ctx context.Context, services []string, alarms map[string]string) {
 	for _, service := range services {
+		if alarm := c.watchStandbys(ctx, service); alarm != "" {
+			alarms[service] = cmp.Or(alarms[service], alarm)
+		}
 		var next *donav1.StartRolloutRequest
 		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
 			next, _, err = c.reconcile(tx, service, durability)
@@ -51,6 +59,8 @@ func (c *Controller) reconcile(tx store.Tx, service string, durability store.Dur
 			l.serve(l.serving)
 		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():
 			l.keep(v.Variant)
+		case v.Stage == waiting && !v.Rolling && !l.restore.Since.IsZero():
+			v.Unordered = fromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
 		}
 	}
 	if err := c.retireDue(tx, l, durability); err != nil {
@@ -75,6 +85,8 @@ func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
 		switch starting, crash := l.failure(v); {
 		case starting == nil && crash == nil && !v.Rolling && !slices.Contains(l.present, v.Variant):
 			v.Blocker = ""
+		case newest != nil && newest.Unordered:
+			v.Blocker = l.restoreBlocker(newest)
 		case newest != nil:
 			v.Blocker = newest.Variant + " is newer"
 		default:
@@ -84,11 +96,33 @@ func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
 	return newest
 }
 
+// restoreBlocker explains why a restore keeps the newest waiting variant from starting. The
+// variants that were released after the backup all seem new, in the order in which they reconnect.
+func (l *lineup) restoreBlocker(newest *statev1.VariantRecord) string {
+	var unordered []string
+	for _, v := range l.Variants {
+		if v.Stage == waiting && v.Unordered && (v == newest || slices.Contains(l.present, v.Variant)) {
+			unordered = append(unordered, v.Variant)
+		}
+	}
+	stableDown := slices.ContainsFunc(l.serving, func(variant string) bool { return l.eligible[variant] == 0 })
+	switch {
+	case newest.Unordered && len(unordered) > 1:
+		return line(fmt.Sprintf("the store was restored, so the order of %s is unknown; choose one with dona rollout weights %s VARIANT=100", strings.Join(unordered, ", "), l.service))
+	case l.restore.Held, l.unconfirmed() && !newest.Rolling && (len(unordered) > 0 || stableDown):
+		return lifecycle.AwaitsConfirmation
+	}
+	return ""
+}
+
 // planAutomatic returns the rollout of a waiting variant, or nil after setting its Blocker.
 func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRecord) (*donav1.StartRolloutRequest, error) {
 	block := func(format string, args ...any) (*donav1.StartRolloutRequest, error) {
 		v.Blocker = line(fmt.Sprintf(format, args...))
 		return nil, nil
+	}
+	if reason := l.restoreBlocker(v); reason != "" {
+		return block("%s", reason)
 	}
 	if c.o.CheckIdle != nil {
 		if err := c.o.CheckIdle(tx, l.service); refusal.Is(err, refusal.Precondition) {

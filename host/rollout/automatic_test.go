@@ -27,6 +27,7 @@ type releases struct {
 	registered  int
 	deploying   bool // accessed only in transactions
 	stopHosts   func()
+	alarms      func() []string
 }
 
 func (r *releases) must(err error) {
@@ -40,13 +41,14 @@ func (r *releases) startHosts() {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var hosts sync.WaitGroup
 	for _, id := range []string{"h1", "h2"} {
-		c := rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: id,
+		c := rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: id, LastRestore: r.node().LastRestore,
 			CheckIdle: func(store.ReadTx, string) error {
 				if r.deploying {
 					return refusal.New(refusal.Precondition, "a deployment is in progress")
 				}
 				return nil
 			}})
+		r.alarms = c.Alarms
 		hosts.Go(func() { _ = c.Run(ctx) })
 	}
 	r.stopHosts = func() { cancel(); hosts.Wait() }
@@ -93,6 +95,9 @@ func (r *releases) run(command string) {
 		if got := r.describe(verb); !strings.HasPrefix(got, state+":") || !strings.Contains(got, reason) {
 			r.t.Fatalf("%s: got %s; rollout: %s", command, got, r.status().GetReason())
 		}
+		return
+	}
+	if r.runFault(verb, arg) {
 		return
 	}
 	switch verb {
@@ -289,6 +294,7 @@ func runScripts(t *testing.T, scripts map[string]string) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}
 				r.wire()
+				r.c = rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", LastRestore: r.node().LastRestore})
 				r.startHosts()
 				defer func() { r.stopHosts() }()
 				time.Sleep(time.Second / 2) // commands run between ticks

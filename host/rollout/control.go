@@ -3,11 +3,11 @@ package rollout
 import (
 	"context"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Control does what an operator asks of a service's rollout, in one durable
@@ -21,8 +21,9 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		return nil, err
 	}
 	switch req.GetAction() {
-	case donav1.ControlRolloutRequest_ACTION_PAUSE, donav1.ControlRolloutRequest_ACTION_ABORT, donav1.ControlRolloutRequest_ACTION_ROLLBACK:
-		ctx = store.WithPriority(ctx, store.Critical)
+	case donav1.ControlRolloutRequest_ACTION_PAUSE, donav1.ControlRolloutRequest_ACTION_ABORT, donav1.ControlRolloutRequest_ACTION_ROLLBACK,
+		donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
+		ctx = replication.Urgent(ctx)
 	}
 	service := req.GetService()
 	var status *donav1.RolloutStatus
@@ -35,6 +36,8 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		}
 		if op, ok := opOf(req.GetAction()); ok {
 			after, event, err = c.operate(tx, actor, service, op, req.GetReason())
+		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO {
+			after, event, err = c.rollBackTo(tx, actor, req)
 		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE {
 			err = c.accept(tx, actor, req)
 		} else if err = c.lift(tx, actor, service, req.GetVariant(), liftReason(req.GetReason())); err == nil {
@@ -79,7 +82,7 @@ func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason s
 	d := Step(s.state, s.evidence, s.now)
 	if d.Refused != "" {
 		if op == RollBack && s.state.Phase == RolledBack {
-			d.Refused += "; to return to an earlier variant, name it as the variant in dona apply"
+			d.Refused += "; to return to an earlier variant, run dona rollout rollback " + service + " --to VARIANT"
 		}
 		return nil, None, &refusal.Error{Kind: refusal.Precondition, Field: "action", Text: "is " + op.String() + ": " + d.Refused}
 	}
@@ -104,7 +107,7 @@ func (c *Controller) mustExist(tx store.ReadTx, service string) error {
 // from a variant that the rollout does not know, or leave nothing to serve.
 func (c *Controller) canUndo(tx store.ReadTx, service string, s *scene) error {
 	p := s.state.Plan
-	if s.state.Phase == Aborted && s.evidence.fleet.stableDown && s.evidence.Endpoints > 0 {
+	if s.state.Phase == Aborted && s.evidence.fleet.stableDown && s.evidence.canaryServes() {
 		return precondition("action", "is ROLLBACK: stable variant %s has no eligible endpoint", p.Stable)
 	}
 	w, _, err := c.o.Service.Weights(tx, service)

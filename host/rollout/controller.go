@@ -4,19 +4,22 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/internal/crash"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Service is the part of the service plane that a rollout reads and moves. Its
@@ -61,6 +64,8 @@ type Options struct {
 	// CheckIdle returns a Precondition error while something else, such as a deployment,
 	// controls a service's traffic. Automatic rollouts wait for it. Optional.
 	CheckIdle func(tx store.ReadTx, service string) error
+	// LastRestore reports whether the data may be outdated. Optional.
+	LastRestore func(tx store.ReadTx) (cluster.Restore, error)
 }
 
 // End is how a rollout ended.
@@ -80,9 +85,10 @@ type Controller struct {
 	fleet    fleetReader  // nil if Options.Service is not one
 	variants variantStore // likewise
 
-	starting sync.Map                          // services whose automatic rollout is being started, or waits for a retry
-	wake     chan struct{}                     // one slot: look again now
-	live     atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
+	starting   sync.Map                          // services whose automatic rollout is being started, or waits for a retry
+	wake       chan struct{}                     // one slot: look again now
+	live       atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
+	unattended sync.Map                          // services whose canary could not have been rolled back at the last tick
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
@@ -186,6 +192,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 			return
 		}
 		r, err := c.tick(ctx, e.Member, only)
+		c.noteAttended(e.Member, r, err)
 		if err != nil {
 			c.failed(ctx, "tick", e.Member, err)
 			running[e.Member] = "" // its evaluators stay until we know better
@@ -201,7 +208,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 	}
 	if only == everything {
 		c.verifyRollbacks(ctx, unverified)
-		c.reconcileVariants(ctx, pending)
+		c.reconcileVariants(ctx, pending, alarms)
 		c.forget(running)
 		c.setAlarms(alarms)
 	}
@@ -217,6 +224,9 @@ func (c *Controller) failed(ctx context.Context, op, service string, err error) 
 
 // errTransition ends a soft transaction that would have to be a hard one.
 var errTransition = errors.New("rollout: a transition needs a hard transaction")
+
+// errWithdrawal is errTransition for a transition that only takes traffic from the canary.
+var errWithdrawal = fmt.Errorf("%w", errTransition)
 
 // updateAsRequired runs fn in a best-effort transaction, and again in a durable one if it
 // returns errTransition.
@@ -235,6 +245,9 @@ func (c *Controller) tick(ctx context.Context, service string, only scope) (*sta
 	r, err := c.tryTick(ctx, service, only, store.Soft)
 	if !errors.Is(err, errTransition) {
 		return r, err
+	}
+	if errors.Is(err, errWithdrawal) {
+		ctx = replication.Optional(ctx)
 	}
 	crash.Point("rollout.before-step")
 	r, err = c.tryTick(ctx, service, only, store.Hard)
@@ -257,11 +270,14 @@ func (c *Controller) tryTick(ctx context.Context, service string, only scope, du
 			return tx.IndexDelete(liveIndex, service) // the index is a hint; this one is out of date
 		}
 		d := Step(s.state, s.evidence, s.now)
-		if only == onlyRollbacks && d.Event != Rollback {
+		switch withdraws := d.Event == Rollback || d.Event == WasAborted || d.Next.deferred != 0; {
+		case only == onlyRollbacks && d.Event != Rollback, replication.IsOptional(ctx) && !withdraws:
 			after = s.record
 			return nil
-		}
-		if d.Event != None && durability != store.Hard {
+		case d.Event == None, durability == store.Hard:
+		case withdraws:
+			return errWithdrawal
+		default:
 			return errTransition
 		}
 		after, err = c.commit(tx, service, s, d, "host:"+c.o.HostID)
@@ -371,6 +387,13 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 			return nil, err
 		}
 	}
+	if d.Next.Phase == Promoted {
+		accepted, err := loadAccepted(tx, service)
+		if err != nil {
+			return nil, err
+		}
+		next.Accepted = accepted.of(d.Next.Plan.Canary)
+	}
 	if d.Quarantine {
 		if err := c.o.Service.Quarantine(tx, service, d.Next.Plan.Canary, d.Next.ID, d.Next.Reason); err != nil {
 			return nil, err
@@ -398,7 +421,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
-		if err := c.trackRollout(tx, next); err != nil {
+		if err := c.trackRollout(tx, next, s); err != nil {
 			return nil, err
 		}
 	}

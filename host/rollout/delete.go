@@ -19,7 +19,7 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 	if phaseOf(r.GetState()).Live() {
 		return refusal.New(refusal.Precondition, "service %s has rollout %s in progress; abort it first", service, r.GetId())
 	}
-	keys := []string{recordKey(service), countsKey(service), openKey(service), standbyClockKey(service), acceptedKey(service)}
+	keys := []string{recordKey(service), countsKey(service), openKey(service), standbyClockKey(service), acceptedKey(service), trialKey(service)}
 	if r.GetId() != "" {
 		keys = append(keys, comparisonKey(service, r.GetId()))
 	}

@@ -35,7 +35,8 @@ type fleet struct {
 	drained       time.Time // the canary's last graceful departure, unless it crashed later
 	lastCrash     string    // the latest known cause, such as an exit status
 
-	stableEndpoints int    // eligible ones
+	stableEndpoints int    // eligible, or in use as a last resort
+	canaryInUse     bool   // it serves as a last resort
 	starting        int    // canary endpoints whose health check has not passed yet
 	startupCause    string // why the check of one of them fails
 	neverHealthy    bool   // one has been starting for the whole progress deadline
@@ -64,6 +65,12 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 	if err != nil || c.fleet == nil {
 		return f, err
 	}
+	_, stableInUse, stableErr := c.unlisted(tx, service, p.Stable)
+	_, canaryInUse, err := c.unlisted(tx, service, p.Canary)
+	if err := cmp.Or(stableErr, err); err != nil {
+		return f, err
+	}
+	f.stableEndpoints, f.canaryInUse = f.stableEndpoints+stableInUse, canaryInUse > 0
 	stableRegions, err := c.fleet.EligibleRegions(tx, service, p.Stable)
 	if err != nil {
 		return f, err
@@ -156,6 +163,9 @@ func (t Traffic) stableFailing() bool {
 	}
 	return false
 }
+
+// canaryServes reports whether callers can use the canary, if only as a last resort.
+func (e Evidence) canaryServes() bool { return e.Endpoints > 0 || e.fleet.canaryInUse }
 
 // stableProblem explains why stable cannot take all traffic; empty if it can.
 func (e Evidence) stableProblem() string {

@@ -1,9 +1,11 @@
 package rollout
 
 import (
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"cmp"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Measuring reports whether a rollout step is evaluating the service's calls.
@@ -29,4 +31,25 @@ func (c *Controller) ReportKeys(service string, variants []string) []string {
 		keys = append(keys, windowKey(service, variant))
 	}
 	return keys
+}
+
+// Unattended reports whether this host could not roll back the service's canary, because the
+// last tick failed or the gate's plugin is unavailable. It does not read the store.
+func (c *Controller) Unattended(service string) bool {
+	_, found := c.unattended.Load(service)
+	return found && c.WasMeasuring(service)
+}
+
+func (c *Controller) noteAttended(service string, r *statev1.Rollout, err error) {
+	plugins, known := c.o.Analyzer.(availability)
+	for _, q := range r.GetSpec().GetAnalysis() {
+		if known && (q.Provider == comparison.Provider || q.Provider == sequentialProvider) {
+			err = cmp.Or(err, plugins.Available(q.Provider))
+		}
+	}
+	if err != nil {
+		c.unattended.Store(service, nil)
+	} else {
+		c.unattended.Delete(service)
+	}
 }

@@ -1,14 +1,12 @@
 package rollout
 
 import (
-	"cmp"
-	"fmt"
-	"slices"
-	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/lifecycle"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -30,19 +28,19 @@ func (c *Controller) retireDue(tx store.Tx, l *lineup, durability store.Durabili
 		if v.Stage != retiring {
 			continue
 		}
-		left := v.StandbyMs
+		var elapsed time.Duration
 		if v.RetireMs != 0 {
-			left = min(left, max(0, v.RetireMs-counted))
+			elapsed = millis(uint64(max(0, v.StandbyMs-(v.RetireMs-counted))))
 		}
-		blocker, err := c.stillRequired(tx, l, v, left == 0)
+		d, err := c.decide(tx, l, v.Variant, elapsed)
 		if err != nil {
 			return err
 		}
-		switch v.Blocker = line(blocker); {
-		case blocker != "":
-			v.StandbyMs, v.RetireMs = left, 0
-		case left > 0:
-			v.RetireMs, running = now+left, true
+		switch v.Blocker = line(d.Blocker); {
+		case d.Blocker != "":
+			v.StandbyMs, v.RetireMs = d.StandbyLeft.Milliseconds(), 0
+		case d.Stage == lifecycle.Retiring:
+			v.RetireMs, running = now+d.StandbyLeft.Milliseconds(), true
 		case durability != store.Hard:
 			return errTransition
 		default:
@@ -55,43 +53,6 @@ func (c *Controller) retireDue(tx store.Tx, l *lineup, durability store.Durabili
 		return nil
 	}
 	return store.Save(tx, standbyClockKey(l.service), timestamppb.New(fromMS(now)))
-}
-
-// stillRequired explains why a variant must keep running; empty if it may stop. Flags, which
-// are costly to read, matter only once it is due.
-func (c *Controller) stillRequired(tx store.ReadTx, l *lineup, v *statev1.VariantRecord, due bool) (string, error) {
-	if l.mayBeReinstated(v.Variant) || l.rollingOut() && l.rollout.GetFallbackVariant() == v.Variant {
-		return "it takes over if the stable variant cannot serve", nil
-	}
-	if len(l.serving) == 0 {
-		return "no variant has weight", nil
-	}
-	if due && l.weights.Proportional && l.onStandby(v.Variant) && l.eligible[v.Variant] > 0 {
-		return "the rolling update has not replaced all of its endpoints", nil
-	}
-	uncovered, err := c.variants.EligibleRegions(tx, l.service, v.Variant)
-	have := 0
-	for _, variant := range l.serving {
-		if l.eligible[variant] == 0 {
-			return variant + " has no eligible endpoint", err
-		}
-		regions, regionsErr := c.variants.EligibleRegions(tx, l.service, variant)
-		uncovered = slices.DeleteFunc(uncovered, func(region string) bool { return slices.Contains(regions, region) })
-		have, err = have+l.eligible[variant], cmp.Or(err, regionsErr)
-	}
-	switch need := (l.eligible[v.Variant]*int(v.MinCapacityPercent) + 99) / 100; {
-	case have < need:
-		return fmt.Sprintf("its successor has %d of the %d endpoints required to replace it", have, need), err
-	case need > 0 && len(uncovered) > 0:
-		return "only it has endpoints in " + strings.Join(uncovered, ", "), err
-	case err != nil || !due:
-		return "", err
-	}
-	flags, err := c.variants.FlagsRoutingTo(tx, l.service, v.Variant)
-	if len(flags) > 0 {
-		return "flags route to it: " + strings.Join(flags, ", "), err
-	}
-	return "", err
 }
 
 func (c *Controller) retire(tx store.Tx, l *lineup, v *statev1.VariantRecord) error {

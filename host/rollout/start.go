@@ -13,9 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/limits"
@@ -299,7 +300,7 @@ func fallbackFor(s *scene, req *donav1.StartRolloutRequest) string {
 		return ""
 	}
 	fallback := s.state.fallback
-	if s.state.deferred != 0 && (fallback == "" || s.evidence.Endpoints > 0) {
+	if s.state.deferred != 0 && (fallback == "" || s.evidence.canaryServes()) {
 		fallback = s.state.Plan.Canary
 	}
 	if fallback == req.GetCanaryVariant() || fallback == req.GetStableVariant() {
@@ -358,7 +359,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err := tx.IndexPut(liveIndex, service, uint64(now)); err != nil {
 		return nil, err
 	}
-	if err := c.trackRollout(tx, r); err != nil {
+	if err := c.trackRollout(tx, r, nil); err != nil {
 		return nil, err
 	}
 	return r, c.o.Audit.Append(tx, service, startEntry(id, req, actor))

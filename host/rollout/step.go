@@ -308,7 +308,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		n.withdrawnShare = n.share()
 	}
 	if n.gated() {
-		e.Endpoints = 0 // it may not serve in place of stable
+		e.Endpoints, e.fleet.canaryInUse = 0, false // it may not serve in place of stable
 	} else if e.fleet.stableDown {
 		n.withdrawnShare = fullShare // by failover
 	}
@@ -320,7 +320,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		e.fleet.stableBroken, e.Traffic = false, Traffic{}
 	}
 	// An operator can always end a rollout that has nothing left to serve with.
-	useful := n.Phase != Aborted && (e.Endpoints > 0 || n.fallback != "" || n.inStep() && e.Op == NoOp)
+	useful := n.Phase != Aborted && (e.canaryServes() || n.fallback != "" || n.inStep() && e.Op == NoOp)
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.Traffic.stableFailing()

@@ -21,7 +21,7 @@ func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1
 	read := func(tx store.ReadTx) error {
 		status = nil
 		l, err := c.loadLineup(tx, req.Service)
-		if err == nil && bytes.Equal(l.Synced[req.Source], digest[:]) {
+		if err == nil && (bytes.Equal(l.Synced[req.Source], digest[:]) || req.Skipped && !l.template.GetAuto()) {
 			status, err = c.VariantStatus(tx, req.Service, cmp.Or(req.Canary, req.Stable).Name)
 		}
 		return err

@@ -6,8 +6,9 @@ import (
 	"math"
 	"net/url"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -192,10 +193,10 @@ func CheckControl(req *donav1.ControlRolloutRequest) error {
 		return err
 	}
 	_, known := opOf(req.GetAction())
-	lift := req.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE
+	needsVariant := req.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE || req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO
 	accept := req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE
-	if !known && !lift && !accept {
-		return refusal.Field("action", "must be PAUSE, RESUME, APPROVE, PROMOTE_STEP, PROMOTE_ALL, ABORT, ROLLBACK, ACCEPT_DIFFERENCE or LIFT_QUARANTINE, got %d", req.GetAction())
+	if !known && !needsVariant && !accept {
+		return refusal.Field("action", "must be PAUSE, RESUME, APPROVE, PROMOTE_STEP, PROMOTE_ALL, ABORT, ROLLBACK, ROLLBACK_TO, ACCEPT_DIFFERENCE or LIFT_QUARANTINE, got %d", req.GetAction())
 	}
 	if err := refusal.Check("reason", limits.Text(req.GetReason(), limits.ReasonLen)); err != nil {
 		return err
@@ -203,7 +204,7 @@ func CheckControl(req *donav1.ControlRolloutRequest) error {
 	if accept {
 		return checkAccept(req)
 	}
-	if lift {
+	if needsVariant {
 		return refusal.Check("variant", limits.Name(req.GetVariant()))
 	}
 	return nil

@@ -83,11 +83,12 @@ func (h history) queue(variant string, now time.Time) {
 	v.Stage, v.SeenMs = waiting, toMS(now)
 }
 
-// choose is keep for a variant that gets traffic. It supersedes older ones that still wait.
+// choose is keep for a variant that gets traffic. It supersedes those that still wait, unless
+// they are known to be newer.
 func (h history) choose(variant string) *statev1.VariantRecord {
 	chosen := h.keep(variant)
-	for _, v := range h.Variants[:h.index(variant)] {
-		if v.Stage == waiting {
+	for i, v := range h.Variants {
+		if v.Stage == waiting && (v.Unordered || i < h.index(variant)) {
 			v.Stage, v.Outcome, v.Reason, v.Blocker = retiring, outcomeOfPhase[Superseded], "superseded by "+variant, ""
 		}
 	}
@@ -108,7 +109,8 @@ func (h history) serve(variants []string) {
 
 // trackRollout records that a rollout has started, ended or been reopened. If it is
 // automatic or has standby_seconds, its end schedules the retirement of the variant that lost.
-func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout) error {
+// before is nil at the start.
+func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout, before *scene) error {
 	spec, phase := r.GetSpec(), phaseOf(r.GetState())
 	var served *statev1.Leftovers
 	if c.variants != nil && (phase == Promoted || phase == Superseded) {
@@ -123,6 +125,10 @@ func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout) error {
 		canary := h.choose(spec.GetCanaryVariant())
 		stable.Outcome, canary.Outcome, canary.RolloutId = promoted, outcomeOfPhase[phase], r.GetId()
 		stable.Served = served
+		minCapacity := *cmp.Or(spec.MinCapacityPercent, new(uint32(100)))
+		if phase == RolledBack && before.state.deferred != 0 && r.GetWithdrawnShare() == fullShare {
+			canary.MinCapacityPercent = minCapacity // stable is only just starting
+		}
 		if !spec.GetAuto() && spec.StandbySeconds == nil {
 			return
 		}
@@ -133,7 +139,7 @@ func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout) error {
 		if phase == Promoted || phase == Superseded && r.GetDeferred() != 0 {
 			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
 			stable.StandbyMs = seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
-			stable.MinCapacityPercent = *cmp.Or(spec.MinCapacityPercent, new(uint32(100)))
+			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, failureLimit(before, r.GetAccepted())
 		}
 	})
 }

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/replication"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/store"
 )
 
 // A stable variant can pass its health checks and still fail requests, and
@@ -34,10 +34,15 @@ func outcomesAfter(w *statev1.Window, second int64) (o outcomes) {
 		if b.GetSecond() <= second {
 			break
 		}
-		abandoned := total(b.GetCalls().GetAbandoned())
-		o = append(o, failures(b.GetCalls()).plus(rate{abandoned, abandoned}))
+		o = append(o, unanswered(b.GetCalls()))
 	}
 	return o
+}
+
+// unanswered counts failed and abandoned calls.
+func unanswered(h *statev1.Histogram) rate {
+	abandoned := total(h.GetAbandoned())
+	return failures(h).plus(rate{abandoned, abandoned})
 }
 
 // latest sums the fewest recent seconds that contain n calls, if there are n.
@@ -75,7 +80,7 @@ func needsVerification(s *scene, d Decision) bool {
 		return s.record.GetVerifyAfterUnix() != 0
 	}
 	return (d.Event == Rollback || d.Event == WasAborted) && d.Next.withdrawnShare > 0 &&
-		s.evidence.Endpoints > 0 && !s.evidence.Traffic.canaryRecent.failing()
+		s.evidence.canaryServes() && !s.evidence.Traffic.canaryRecent.failing()
 }
 
 // awaitingVerification returns the current rollout, the one before it, or nil.
@@ -104,7 +109,7 @@ func stillToVerify(s *scene, req *donav1.StartRolloutRequest) *statev1.Rollout {
 func (c *Controller) verifyRollbacks(ctx context.Context, services []store.Entry) {
 	for _, e := range services {
 		var after *statev1.Rollout
-		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
+		err := c.updateAsRequired(replication.Optional(ctx), func(tx store.Tx, durability store.Durability) (err error) {
 			after, err = c.verify(tx, e.Member, durability)
 			return err
 		})
@@ -146,19 +151,38 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	f.stableDown = current.evidence.fleet.stableDown && (!current.state.Phase.Live() || current.evidence.Endpoints == 0) &&
 		!outcomesAfter(&stableWindow, max(s.record.GetVerifyAfterUnix(), s.now.Add(-stillServing).Unix())).serving(1)
 	f.stableBroken = !current.evidence.fleet.stableDown && (stable.failing() || stable.farWorseThan(outcomesAfter(&canaryWindow, 0)))
+	var replaced bool
+	if replaced, f.canaryInUse, err = c.replaced(tx, service, s.state.Plan.Canary); err != nil {
+		return nil, err
+	}
 	switch {
 	case s.now.Sub(fromMS(s.record.GetEndedMs())) > verifyPeriod,
 		weights.GetRolloutId() != current.state.ID,
 		current.state.share() >= s.state.withdrawnShare,
-		!f.stableDown && len(stable) >= 3 && stable.serving(minBaseline):
+		!f.stableDown && len(stable) >= 3 && stable.serving(minBaseline) && replaced:
 		s.record.VerifyAfterUnix, current.record.Previous = 0, nil
 		return nil, store.Save(tx, recordKey(service), current.record)
-	case !f.stableDown && !f.stableBroken, s.evidence.Endpoints == 0:
+	case !f.stableDown && !f.stableBroken, !s.evidence.canaryServes():
 		return nil, nil
 	case durability != store.Hard:
 		return nil, errTransition
 	}
 	return c.reinstate(tx, service, s, current)
+}
+
+// replaced reports whether other variants can do a withdrawn canary's work, and whether it
+// was serving as a last resort.
+func (c *Controller) replaced(tx store.ReadTx, service, canary string) (replaced, inUse bool, err error) {
+	if c.variants == nil {
+		return true, false, nil
+	}
+	l, err := c.loadLineup(tx, service)
+	if err != nil {
+		return false, false, err
+	}
+	s, v, evidenceErr := c.stopEvidence(tx, l, canary)
+	_, used, err := c.unlisted(tx, service, canary)
+	return s.Shortfall(v) == "", used > 0, cmp.Or(evidenceErr, err)
 }
 
 // reinstate defers the rollback or abort of s. It supersedes a later rollout, whose

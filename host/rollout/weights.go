@@ -1,17 +1,19 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // split is the weights of a state: the canary first, so that its growing share
@@ -88,7 +90,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 	}
 	var replaced *statev1.Rollout
 	ctx = store.WithPriority(ctx, store.Critical) // without a rollout, this is the way back
-	err := c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
+	set := func(tx store.Tx) (err error) {
 		if err := c.mustExist(tx, service); err != nil {
 			return err
 		}
@@ -109,11 +111,27 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		}
 		return c.o.Audit.Append(tx, service, audit.Entry{Kind: "weights.set", Actor: actor,
 			Detail: map[string]string{"weights": audit.Value(listed), "reason": req.GetReason()}})
-	})
+	}
+	err := c.o.Store.Update(ctx, store.Hard, set)
+	if rejection := err; errors.Is(err, replication.ErrTooFew) {
+		err = c.o.Store.Update(replication.Optional(ctx), store.Hard, func(tx store.Tx) error {
+			if l, err := c.loadLineup(tx, service); err != nil || !l.allHaveServed(shares) {
+				return cmp.Or(err, rejection)
+			}
+			return set(tx)
+		})
+	}
 	if err == nil && replaced != nil {
 		c.took(service, Replaced, replaced)
 	}
 	return err
+}
+
+// allHaveServed reports whether shares move traffic only to variants that have had all of it.
+func (l *lineup) allHaveServed(shares []*donav1.VariantShare) bool {
+	return len(shares) > 0 && !slices.ContainsFunc(shares, func(s *donav1.VariantShare) bool {
+		return s.GetBasisPoints() > 0 && l.record(s.GetVariant()).GetOutcome() != promoted
+	})
 }
 
 func (c *Controller) supersedeDeferred(tx store.Tx, actor, service string) (*statev1.Rollout, error) {

@@ -66,6 +66,14 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 	if r.GetVerifyAfterUnix() != 0 {
 		statuses = classifierOf(r.GetSpec())
 	}
+	if phaseOf(r.GetState()) == Promoted && !abandoned {
+		if r.GetSpec().GetAuto() || r.GetSpec().GetStandbySeconds() > 0 { // the promoted variant is watched
+			statuses = classifierOf(r.GetSpec())
+		}
+		if err := addToTrial(tx, service, &r, calls); err != nil {
+			return err
+		}
+	}
 	if running(&r) {
 		statuses = classifierOf(r.GetSpec())
 		counts, err := loadCounts(tx, service, &r)

@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"slices"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 
@@ -97,7 +98,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)}
+	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -158,7 +159,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 
 func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config := s.Config
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastResortKey(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead

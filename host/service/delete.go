@@ -1,16 +1,18 @@
 package service
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
+	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/internal/flaghistory"
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/internal/purge"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // A deleted service keeps an empty head, its tombstone, for a day. Without a head there
@@ -34,8 +36,9 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 		return refusal.New(refusal.NotFound, "service %s not found", service)
 	case head.Endpoints > 0:
 		return refusal.New(refusal.Precondition, "service %s still has registered endpoints (%d); stop them first", service, head.Endpoints)
-	case admin:
-		return nil
+	}
+	if err := checkSilentUnused(tx, service); err != nil || admin {
+		return err
 	}
 	policy, err := p.Policy(tx, service)
 	if err != nil {
@@ -48,6 +51,16 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	ingress, err := tx.Scan(ingressIndex(service), 0, 0, 1)
 	if err == nil && (policy.Residency != nil || policy.AuditPerBatch || shared != nil || len(ingress) > 0) {
 		return refusal.New(refusal.Denied, "service %s has residency, audit, ingress or sharing rules; deleting it requires the admin role", service)
+	}
+	return err
+}
+
+func checkSilentUnused(tx store.ReadTx, service string) error {
+	state, err := lastresort.Load(tx, service)
+	for _, s := range state.Silent {
+		if s.ServedMs > s.SinceMs && tx.Now().Sub(time.UnixMilli(s.ServedMs)) < lastresort.InUseFor {
+			return refusal.New(refusal.Precondition, "callers still use endpoint %s of service %s, although it has lost contact with the hosts; stop it first, and wait a minute", s.Endpoint.GetId(), service)
+		}
 	}
 	return err
 }
@@ -78,12 +91,12 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastResortKey, sharedKey, templateKey, variantsKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}
 	}
-	if err := tx.IndexDelete(pendingVariantsIndex, service); err != nil {
+	if err := cmp.Or(tx.IndexDelete(pendingVariantsIndex, service), callers.Delete(tx, service)); err != nil {
 		return err
 	}
 	return tx.IndexDelete(probedIndex, service)

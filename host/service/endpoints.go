@@ -7,14 +7,15 @@ import (
 	"math/bits"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Plane implements session.Plane: an endpoint is there because of its lease and
@@ -32,7 +33,7 @@ func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload 
 // It returns AlreadyExists and writes nothing if the ID has another owner.
 func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string, stopped bool) error {
 	key := endpointKey(lease.Scope, lease.Id)
-	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastResortKey(lease.Scope), templateKey(lease.Scope), addressKey(beat.Address)); err != nil {
+	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastresort.Key(lease.Scope), templateKey(lease.Scope), addressKey(beat.Address)); err != nil {
 		return err // prefetch, for one round trip
 	}
 	var old statev1.EndpointState

@@ -9,15 +9,16 @@ import (
 	"strconv"
 	"strings"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/flaghistory"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
@@ -86,7 +87,7 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 	flagrule.Mark(rule)
 	rule.Version = 0                 // set when the flag is read
 	if req.Delete || rule.Disabled { // a kill switch
-		ctx = store.WithPriority(ctx, store.Critical)
+		ctx = replication.Urgent(ctx)
 	}
 	return p.Transact(ctx, store.Hard, func(tx store.Tx, p *Plane) error {
 		var old statev1.FlagState

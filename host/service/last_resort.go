@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -41,7 +42,7 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	state, err := loadLastResort(tx, c.Service)
+	state, err := lastresort.Load(tx, c.Service)
 	if err != nil {
 		return err
 	}

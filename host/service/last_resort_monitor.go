@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -19,7 +20,7 @@ const (
 
 	// A silent endpoint is dropped this long after its last successful call: silentTTL
 	// while the service has other endpoints to serve with, otherwise neededSilentTTL.
-	silentTTL       = time.Hour
+	silentTTL       = time.Minute
 	neededSilentTTL = 24 * time.Hour
 	// reportGrace is how long callers have to report after the host or its store returns.
 	reportGrace = time.Minute
@@ -118,7 +119,7 @@ func (m *LastResortMonitor) read(ctx context.Context, changes *store.Changes) er
 func (m *LastResortMonitor) readBatch(tx store.ReadTx, names []string) error {
 	var keys []string
 	for _, name := range names {
-		keys = append(keys, headKey(name), weightsKey(name), policyKey(name), quarantineKey(name), lastResortKey(name))
+		keys = append(keys, headKey(name), weightsKey(name), policyKey(name), quarantineKey(name), lastresort.Key(name))
 	}
 	if _, err := tx.GetMany(keys...); err != nil {
 		return err
@@ -134,7 +135,7 @@ func (m *LastResortMonitor) readBatch(tx store.ReadTx, names []string) error {
 func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	var head statev1.ServiceHead
 	_, headErr := load(tx, headKey(name), &head)
-	state, stateErr := loadLastResort(tx, name)
+	state, stateErr := lastresort.Load(tx, name)
 	healthy, splitErr := m.plane.splitServes(tx, name, &head)
 	if err := errors.Join(headErr, stateErr, splitErr); err != nil {
 		return err
@@ -212,7 +213,7 @@ func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored
 		return nil
 	}
 	return m.plane.store.Update(store.WithPriority(ctx, store.Critical), store.Soft, func(tx store.Tx) error {
-		state, err := loadLastResort(tx, name)
+		state, err := lastresort.Load(tx, name)
 		if err != nil || len(state.Silent) == 0 {
 			return err
 		}

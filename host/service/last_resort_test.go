@@ -199,8 +199,8 @@ func TestLastResortMonitor(t *testing.T) {
 		for _, step := range []string{"up a", "up b", "up c", "silent c"} {
 			w.act(step)
 		}
-		expect(59*time.Minute, 1, "")
-		expect(2*time.Minute, 0, "")
+		expect(59*time.Second, 1, "")
+		expect(4*time.Second, 0, "")
 		w.act("silent a")
 		w.act("silent b")
 		expect(2*time.Second, 2, "2 silent")

@@ -8,13 +8,14 @@ import (
 	"sync"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // A CallCounter adds reported calls to the windows that rollouts are judged by.
@@ -25,6 +26,9 @@ type CallCounter interface {
 // Reports takes what clients report: each batch once, each item checked on its
 // own, audits durable before the answer. Safe for concurrent use.
 type Reports struct {
+	// Observe is called for each service of a counted report. Optional; set it before the first.
+	Observe func(callers.Report)
+
 	plane      *Plane
 	counter    CallCounter
 	rollouts   rolloutCounter   // counter, if it is one
@@ -87,6 +91,9 @@ func CheckBatch(b *donav1.StatsBatch) error {
 	if n := len(b.FlagUses); n > limits.StatsItems {
 		return refusal.Field("flag_uses", "has %d items: the limit is %d per batch", n, limits.StatsItems)
 	}
+	if n := len(b.RoutingProblems); n > limits.StatsItems {
+		return refusal.Field("routing_problems", "has %d items: the limit is %d per batch", n, limits.StatsItems)
+	}
 	if err := refusal.Check("caller_zone", limits.OptionalName(b.CallerZone)); err != nil {
 		return err
 	}
@@ -141,7 +148,16 @@ func (r *Reports) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) (
 	if one.result.err != nil {
 		return nil, nil, one.result.err
 	}
-	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}, one.result.applied, nil
+	ack = &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}
+	for _, seen := range one.result.seen {
+		if r.Observe != nil {
+			r.Observe(seen)
+		}
+		if r.measured(seen.Service) && (seen.Ignored || one.result.offTime > 0 || r.unattended(seen.Service)) {
+			ack.UnattendedServices = append(ack.UnattendedServices, seen.Service)
+		}
+	}
+	return ack, one.result.applied, nil
 }
 
 // The costs of an empty report and of an audit entry, in items.
@@ -178,6 +194,7 @@ type reportResult struct {
 	dropped uint32
 	offTime uint32 // of dropped, those with an invalid timestamp
 	applied []*donav1.AppliedConfig
+	seen    []callers.Report
 }
 
 // commit counts reports of equal durability in one transaction and finishes them.

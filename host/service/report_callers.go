@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -52,4 +53,22 @@ func checkReporters(req *donav1.SetServicePolicyRequest) error {
 		err = cmp.Or(err, refusal.Check(fmt.Sprintf("reporters[%d]", i), limits.Service(name)))
 	}
 	return err
+}
+
+// unattended reports whether this host could not roll back the service's canary.
+func (r *Reports) unattended(service string) bool {
+	rollouts, ok := r.counter.(interface{ Unattended(service string) bool })
+	return ok && rollouts.Unattended(service)
+}
+
+// seen describes a report for package callers. calls are those of known variants.
+func (s *reportedService) seen(r *report, items *serviceItems, calls []*donav1.CallOutcome) callers.Report {
+	caller := r.by.Service
+	if len(calls) > 0 {
+		caller = calls[0].CallerService
+	}
+	return callers.Report{
+		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.hears(caller),
+		Calls: calls, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),
+	}
 }

@@ -22,6 +22,7 @@ type serviceItems struct {
 	open      []*donav1.OpenCalls
 	applied   []*donav1.AppliedConfig
 	decisions []*donav1.AuditEvent
+	problems  *donav1.RoutingProblems
 
 	total     uint32 // items, including invalid ones
 	invalid   uint32
@@ -98,6 +99,12 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		if checkFlagNames(u.GetService(), u.GetFlag()) == nil {
 			selectService(u.Service)
 			s.uses = append(s.uses, u)
+		}
+	}
+	for _, p := range b.RoutingProblems { // likewise
+		if len(p.GetClosedEndpoints()) <= maxLastResort {
+			selectService(p.GetService())
+			s.problems = p
 		}
 	}
 	for i, e := range b.Audits {

@@ -68,7 +68,7 @@ func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 		})
 		switch {
 		case w.Weight > 0 && failing:
-			warnings = append(warnings, fmt.Sprintf("variant %s failed most requests in the last minute: to move its traffic, lift any quarantine and set the weights", w.Variant))
+			warnings = append(warnings, fmt.Sprintf("variant %s failed most requests in the last minute", w.Variant))
 		case w.Weight > 0 && w.Standby:
 			warnings = append(warnings, failedOver(w.Variant))
 		case w.Weight > 0 && !serving[w.Variant]:

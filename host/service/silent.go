@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -18,18 +19,10 @@ import (
 // useResolution limits how often reports of last-resort calls are written.
 const useResolution = 10 * time.Second
 
-func lastResortKey(service string) string { return "svc/" + service + "/lastresort" }
-
 // addressKey uses a hash, because an address can exceed the store's key length.
 func addressKey(address string) string {
 	sum := sha256.Sum256([]byte(address))
 	return "address/" + hex.EncodeToString(sum[:])
-}
-
-func loadLastResort(tx store.ReadTx, service string) (*statev1.LastResortState, error) {
-	state := new(statev1.LastResortState)
-	_, err := loadDerived(tx, lastResortKey(service), state)
-	return state, err
 }
 
 // retireEndpoint keeps the endpoint of an ended lease as silent, or releases its address.
@@ -38,7 +31,7 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	if lost := reason == session.Broken || reason == session.Expired; !lost || old.Draining && !old.Failed {
 		return releaseAddress(tx, service, e)
 	}
-	if _, err := tx.GetMany(addressKey(e.Address), lastResortKey(service)); err != nil {
+	if _, err := tx.GetMany(addressKey(e.Address), lastresort.Key(service)); err != nil {
 		return err // prefetch, for one round trip
 	}
 	if owned, err := ownsAddress(tx, service, e); err != nil || !owned {
@@ -48,7 +41,7 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	if err := store.Save(tx, addressKey(e.Address), &statev1.AddressOwner{Service: service, EndpointId: e.Id}); err != nil {
 		return err
 	}
-	state, err := loadLastResort(tx, service)
+	state, err := lastresort.Load(tx, service)
 	if err != nil {
 		return err
 	}
@@ -61,13 +54,13 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	}
 	now := tx.Now().UnixMilli()
 	state.Silent = append(state.Silent, &statev1.SilentEndpoint{Endpoint: e, Identity: lease.Identity, RegisteredMs: old.RegisteredMs, SinceMs: now, ServedMs: now})
-	return store.Save(tx, lastResortKey(service), state)
+	return store.Save(tx, lastresort.Key(service), state)
 }
 
 // dropSilent removes the silent endpoints that match. If there were any, the caller must
 // touch the service.
 func dropSilent(tx store.Tx, service string, match func(*statev1.SilentEndpoint) bool) (dropped bool, err error) {
-	state, err := loadLastResort(tx, service)
+	state, err := lastresort.Load(tx, service)
 	if err != nil {
 		return false, err
 	}
@@ -93,9 +86,22 @@ func dropSilent(tx store.Tx, service string, match func(*statev1.SilentEndpoint)
 		}
 	}
 	if state.Silent = kept; len(kept) == 0 {
-		return true, tx.Delete(lastResortKey(service))
+		return true, tx.Delete(lastresort.Key(service))
 	}
-	return true, store.Save(tx, lastResortKey(service), state)
+	return true, store.Save(tx, lastresort.Key(service), state)
+}
+
+// dropClosed forgets silent endpoints that refused a caller's connection, before another
+// program takes their ports. It keeps those that other callers still use.
+func (p *Plane) dropClosed(tx store.Tx, service string, ids []string) error {
+	dropped, err := dropSilent(tx, service, func(s *statev1.SilentEndpoint) bool {
+		inUse := s.ServedMs > s.SinceMs && tx.Now().Sub(time.UnixMilli(s.ServedMs)) < 2*useResolution
+		return !inUse && slices.Contains(ids, s.Endpoint.GetId())
+	})
+	if err != nil || !dropped {
+		return err
+	}
+	return p.touch(tx, service, change{urgent: true})
 }
 
 // claimAddress makes a new or changed endpoint the owner of its address, and drops the
@@ -159,13 +165,9 @@ func noteLastResortCalls(tx store.Tx, service string, calls []*donav1.CallOutcom
 	if !slices.ContainsFunc(calls, (*donav1.CallOutcome).GetLastResort) {
 		return nil
 	}
-	state, err := loadLastResort(tx, service)
+	state, err := lastresort.Load(tx, service)
 	if err != nil {
 		return err
-	}
-	served := map[string]bool{}
-	for _, c := range calls {
-		served[c.EndpointId] = served[c.EndpointId] || c.LastResort && c.Success
 	}
 	now, changed := tx.Now().UnixMilli(), false
 	refresh := func(ms *int64) {
@@ -174,13 +176,31 @@ func noteLastResortCalls(tx store.Tx, service string, calls []*donav1.CallOutcom
 		}
 	}
 	refresh(&state.UsedMs)
+	served, variants := map[string]bool{}, map[string]int64{}
+	for variant, ms := range state.ServedMs {
+		if lastresort.InUse(state, variant, tx.Now()) {
+			variants[variant] = ms
+		}
+	}
+	for _, c := range calls {
+		if c.LastResort && c.Success && c.Code != "404" { // any server that took over the address returns that
+			ms := variants[c.Variant]
+			refresh(&ms)
+			served[c.EndpointId], variants[c.Variant] = true, ms
+		}
+	}
+	state.ServedMs = variants
 	for _, s := range state.Silent {
-		if served[s.Endpoint.GetId()] {
+		switch {
+		case !served[s.Endpoint.GetId()]:
+		case s.ServedMs == s.SinceMs: // the first use is recorded immediately
+			s.ServedMs, changed = now, true
+		default:
 			refresh(&s.ServedMs)
 		}
 	}
 	if !changed {
 		return nil
 	}
-	return store.Save(tx, lastResortKey(service), state)
+	return store.Save(tx, lastresort.Key(service), state)
 }

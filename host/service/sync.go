@@ -6,12 +6,12 @@ import (
 	"strings"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Synced endpoints have the same records as registered ones but no lease, so no host
@@ -68,7 +68,7 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastResortKey(req.Service), templateKey(req.Service)}
+	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service)}
 	for _, e := range req.Put {
 		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}

@@ -81,6 +81,10 @@ func difference(s Symptom, route string) string {
 	return s.String() + ":" + route
 }
 
+// Migration is a difference without a symptom. Accepting it turns off the standby trial for a
+// release, because the previous version does not suit the migrated data.
+const Migration = "migration"
+
 // CheckDifference validates SYMPTOM or SYMPTOM:ROUTE.
 func CheckDifference(text string) error {
 	var names []string

@@ -29,7 +29,11 @@ const (
 	NoSteps          Reason = "no_steps"    // an old host ignored a rollout's schedule
 	NoSettings       Reason = "no_settings" // an old host ignored every setting of a policy
 	NoCompareGate    Reason = "no_compare_gate"
+	UnknownAction    Reason = "unknown_action"
 )
+
+// WarningKey is the gRPC trailer or HTTP header with a warning about a call that succeeded.
+const WarningKey = "dona-warning"
 
 const unaudited = "the action was not applied because its audit entry cannot be written"
 
@@ -53,7 +57,7 @@ var releasedTexts = []struct {
 	{codes.InvalidArgument, "steps has 0 percents", NoSteps},
 	{codes.InvalidArgument, "residency and all other settings are unset", NoSettings},
 	{codes.InvalidArgument, `.*"dona-compare": no analysis plugin`, NoCompareGate},
-	{codes.InvalidArgument, "action .*PROMOTE_ALL", NoCompareGate}, // the host lists the actions that it knows
+	{codes.InvalidArgument, "action .*PROMOTE_ALL", UnknownAction}, // the host lists the actions that it knows
 }
 
 const causeKey = "cause"

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/internal/restoremark"
 )
 
 // A Target is the store that receives a backup.
@@ -33,6 +34,9 @@ func Embedded(dir string) Target {
 // Restore loads a backup and verifies its audit archive.
 func (t Target) Restore(ctx context.Context, backup io.Reader) (Result, error) {
 	info, err := t.Load(backup)
+	if err == nil && info.Store {
+		err = restoremark.Set(t.DataDir)
+	}
 	if err != nil {
 		return Result{}, err
 	}

@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: The store is low on space or full. Add disk space or raise Redis maxmemory.
       - alert: DodonaAlarm
-        expr: max by (job, source) (dona_alarms{source!="rollout"}) > 0
+        expr: max by (job, source) (dona_alarms{source!~"rollout|outage"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -59,6 +59,24 @@ groups:
         annotations:
           summary: No dona-kube replica can open readiness gates. Without the admission policy, new stable pods do not become ready.
           description: Restore the controller, or revert each Deployment to its stable version and remove the readiness gate dodona/promoted.
+      - alert: DodonaServiceOutage
+        expr: max by (job, service) (dona_service_outage) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The callers of {{ $labels.service }} get no endpoint, or almost only failures.
+          description: Run dona status {{ $labels.service }} for the cause.
+      - alert: DodonaReleaseAlarm
+        expr: max by (job) (dona_alarms{source="rollout"}) > 0 unless on (job) dona_rollout_stuck == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A promoted version is failing, or releases are waiting after a restore. Run dona host.
+      - alert: DodonaProxyStale
+        expr: max by (job, instance) (dona_proxy_config_stale) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Proxy {{ $labels.instance }} cannot reach a host, so it misses releases and rollbacks.
       - alert: DodonaStableFailing
         expr: >-
           max by (job, service) (dona_variant_error_ratio{role="stable"}) > 0.1

@@ -67,3 +67,18 @@ tests:
           - {labels: '{job="never-ready"}', value: 1}
           - {labels: '{job="gone"}', value: 1}
       - {expr: 'ALERTS{alertname="DodonaCanaryControllerDown"}', eval_time: 45m, exp_samples: []}
+  - name: outages that no rollout shows
+    interval: 1m
+    input_series:
+      - {series: 'dona_service_outage{instance="a", service="web"}', values: 1x3 stale}
+      - {series: 'dona_service_outage{instance="b", service="web"}', values: 1x3 stale}
+      - {series: 'dona_alarms{instance="a", source="rollout"}', values: 1x3 0x5}
+      - {series: 'dona_proxy_config_stale{instance="edge"}', values: 1x3 0x5}
+    promql_expr_test:
+      - expr: count without (alertstate, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="DodonaServiceOutage", service="web"}', value: 1}
+          - {labels: '{alertname="DodonaReleaseAlarm"}', value: 1}
+          - {labels: '{alertname="DodonaProxyStale", instance="edge"}', value: 1}
+      - {expr: ALERTS, eval_time: 6m, exp_samples: []}

@@ -8,10 +8,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 // ServerOptions returns the options that put a gRPC server behind the guard. Interceptors
@@ -49,7 +52,10 @@ func (g *Guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 		if err := authz.FromContext(ctx).Authorize(req); err != nil {
 			return err
 		}
-		resp, err = handler(ctx, req)
+		ctx, unreplicated := replication.Track(ctx)
+		if resp, err = handler(ctx, req); unreplicated.Load() {
+			_ = grpc.SetTrailer(ctx, metadata.Pairs(reason.WarningKey, replication.Warning)) // fails only if the client has left
+		}
 		return err
 	})
 	return resp, err

@@ -24,6 +24,7 @@ type document struct {
 	*spec
 	file     string
 	root     *yaml.Node
+	observed bool // see observedKey
 	problems []*donav1.FileProblem
 }
 
@@ -47,7 +48,9 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
 		for _, root := range roots {
-			docs = append(docs, readDocument(f.Name, root))
+			d := readDocument(f.Name, root)
+			d.observed = d.variant != "" && strings.Contains(f.Content, observedToken(d.service, d.variant)) // the parser omits its key
+			docs = append(docs, d)
 		}
 	}
 	if len(docs) == 0 {

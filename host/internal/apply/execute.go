@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
@@ -39,7 +40,7 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 		durability = store.Hard
 	}
 	if commit && p.isKillSwitch() {
-		ctx = store.WithPriority(ctx, store.Critical)
+		ctx = replication.Urgent(ctx)
 	}
 	var t transaction
 	err := p.Plane.Transact(ctx, durability, func(tx store.Tx, plane *service.Plane) error {

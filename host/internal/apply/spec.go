@@ -57,6 +57,7 @@ func (s *spec) codec() codec {
 		{"$schema", text(new(string), nil), "Location of this schema, for editors."},
 		{"service", text(&s.service, limits.Service).with(required), "Name of the service."},
 		{"variant", text(&s.variant, limits.Name).with(notNull), "The variant that should serve. Changing it starts a rollout."},
+		{observedKey, text(new(string), nil), "Written by dona export. While variant is unchanged, the file does not undo later automatic rollouts."},
 		{"from", text(&s.from, limits.Name), "The stable variant. Used only while several variants serve without weights."},
 		{"policy", object([]field{
 			{"residency", optional(&s.residency, residencyCodec).with(notNull), "Data residency. Requires the admin role."},

@@ -24,6 +24,7 @@ type traffic struct {
 	quarantined []string
 	standby     []string // replaced variants that can take the traffic back immediately
 	registered  []string // only for warnings, so equal ignores it
+	released    []string // whose rollout has ended; it changes only with latest
 }
 
 func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
@@ -33,6 +34,12 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 	variants, variantsErr := a.Plane.Variants(tx, name)
 	standby, standbyErr := a.Rollouts.Standbys(tx, name)
 	t := traffic{latest: latest, standby: standby, weighted: len(weights.GetWeights()) > 0, registered: slices.Clone(variants)}
+	history, historyErr := a.Plane.VariantHistory(tx, name)
+	for _, v := range history.GetVariants() {
+		if v.Outcome != donav1.VariantStatus_OUTCOME_UNSPECIFIED {
+			t.released = append(t.released, v.Variant)
+		}
+	}
 	for _, q := range quarantine.GetVariants() {
 		t.quarantined = append(t.quarantined, q.Variant)
 	}
@@ -44,7 +51,7 @@ func (a *Applier) loadTraffic(tx store.ReadTx, name string) (traffic, error) {
 	if !t.weighted {
 		t.serving = slices.DeleteFunc(variants, func(v string) bool { return slices.Contains(t.quarantined, v) })
 	}
-	return t, cmp.Or(rolloutErr, weightsErr, quarantineErr, variantsErr, standbyErr)
+	return t, cmp.Or(rolloutErr, weightsErr, quarantineErr, variantsErr, standbyErr, historyErr)
 }
 
 func (t traffic) equal(o traffic) bool {
@@ -86,6 +93,8 @@ func (p *plan) chooseStable() string {
 			p.result.Blocked = "rolled_back"
 		}
 		p.warn("the rollout of %s ended %s and is not restarted without --retry", want, latest.Withdrawn)
+	case p.onlyObserved():
+		p.warn("no traffic is moved: variant %s only records what served at the time of the export; to return to it, run dona rollout rollback %s --to %[1]s, or apply with --retry", want, name)
 	case latest.Active && want == latest.Stable:
 		p.abort = true
 	case latest.Active && latest.Withdrawn == 0 && !p.request.Supersede:
@@ -123,6 +132,9 @@ func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparison.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
+	}
+	if p.base.template.GetAuto() && p.rollout != nil && !p.doc.hasRolloutKey("auto") {
+		p.warn("this turns off automatic rollouts, because rollout replaces the whole template; to keep them, add auto: true")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest
 	if want := p.doc.variant; want != "" && (stable != "" || p.abort || want == stored.variant) && !p.base.traffic.hasEndpoints(want) {

@@ -34,22 +34,28 @@ func (n *Node) RecordAdoption(ctx context.Context) error {
 		if err := store.Save(tx, adoptedKey, &statev1.Adopted{Generation: a.Generation, Held: true}); err != nil {
 			return err
 		}
+		if err := store.Save(tx, restoredKey, &statev1.Restored{SinceMs: tx.Now().UnixMilli()}); err != nil {
+			return err
+		}
 		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{
 			"reason": a.Reason, "found": a.Found, "generation": strconv.FormatUint(a.Generation, 10),
 		}})
 	})
 }
 
-// Release lets clients have the contents of an adopted store. It reports whether they were
-// being withheld.
+// Release confirms the contents of an adopted or restored store. It reports whether anything
+// was waiting for that.
 func (n *Node) Release(ctx context.Context, actor, reason string) (released bool, err error) {
 	if err := n.RecordAdoption(ctx); err != nil {
 		return false, err
 	}
 	err = audit.Guard(n.store).Update(ctx, store.Hard, func(tx store.Tx) error {
 		var record statev1.Adopted
-		_, err := store.Load(tx, adoptedKey, &record)
-		if released = record.Held; err != nil || !released {
+		if _, err := store.Load(tx, adoptedKey, &record); err != nil {
+			return err
+		}
+		restored, err := confirmRestore(tx)
+		if released = record.Held || restored; err != nil || !released {
 			return err
 		}
 		record.Held = false
@@ -63,7 +69,9 @@ func (n *Node) Release(ctx context.Context, actor, reason string) (released bool
 	if err != nil {
 		return false, err
 	}
-	_ = n.Monitor.refresh(ctx) // otherwise its next poll does
+	if n.Monitor != nil {
+		_ = n.Monitor.refresh(ctx) // otherwise its next poll does
+	}
 	return released, nil
 }
 

@@ -104,7 +104,8 @@ func (h *Handle) Peers(ctx context.Context) (peers []*statev1.HostRecord, err er
 // Operations returns the operator actions that this kind of store supports.
 func (h *Handle) Operations() api.StoreOperations {
 	o := api.StoreOperations{
-		Check: func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, h.Store, h.config.TrustDomain) },
+		Check:   func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, h.Store, h.config.TrustDomain) },
+		Release: h.Cluster.Release,
 	}
 	o.BackupArchive = func(w io.Writer) error { return backup.Write(w, h.config.DataDir) }
 	switch s := h.Store.(type) {
@@ -118,7 +119,7 @@ func (h *Handle) Operations() api.StoreOperations {
 			}
 			return err
 		}
-		o.Recorded, o.Release, o.Others = h.Cluster.RecordAdoption, h.Cluster.Release, h.Cluster.Others
+		o.Recorded, o.Others = h.Cluster.RecordAdoption, h.Cluster.Others
 	}
 	return o
 }

@@ -26,7 +26,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/admission"
 	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 const (
@@ -60,9 +62,10 @@ type methodHandler struct {
 
 // callState carries a request's state through the Connect handler.
 type callState struct {
-	client  admission.Client
-	header  http.Header
-	control *http.ResponseController
+	client      admission.Client
+	header      http.Header
+	replyHeader http.Header
+	control     *http.ResponseController
 }
 
 type callStateKey struct{}
@@ -115,7 +118,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.fail(w, r, code, h.guard.Reject(m.name, err))
 		return
 	}
-	call := &callState{client: c, header: r.Header, control: http.NewResponseController(w)}
+	call := &callState{client: c, header: r.Header, replyHeader: w.Header(), control: http.NewResponseController(w)}
 	deadline := time.Now().Add(rule.Timeout + h.guard.SendTimeout())
 	if m.stream != nil {
 		call.client.Invalidated, deadline = h.guard.WatchCredential(r), time.Time{}
@@ -170,12 +173,16 @@ func readBody(w http.ResponseWriter, r *http.Request, maximum int) (body []byte,
 
 func (m *methodHandler) serveUnary(ctx context.Context, req *rawRequest) (*response, error) {
 	var reply response
+	ctx, unreplicated := replication.Track(ctx)
 	err := m.serve(ctx, req, func(ctx context.Context, decode func(any) error) (err error) {
 		reply.message, err = m.unary(m.service, ctx, decode, nil)
 		return err
 	})
 	if err != nil {
 		return nil, connectError(err)
+	}
+	if unreplicated.Load() {
+		ctx.Value(callStateKey{}).(*callState).replyHeader.Set(reason.WarningKey, replication.Warning)
 	}
 	return &reply, nil
 }

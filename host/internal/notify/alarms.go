@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -60,7 +61,7 @@ func (n *Notifier) watchAlarms(ctx context.Context) {
 			continue
 		}
 		resolve := time.Since(connectedAt) >= resolveAfter
-		if err := n.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return n.syncAlarms(tx, active, resolve) }); err != nil {
+		if err := replication.Update(replication.Optional(ctx), n.o.Store, func(tx store.Tx) error { return n.syncAlarms(tx, active, resolve) }); err != nil {
 			n.o.Logger.Debug("cannot queue alarms", "error", err)
 			connectedAt = time.Now()
 			continue

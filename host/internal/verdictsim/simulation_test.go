@@ -90,9 +90,13 @@ func (s *simulation) start() {
 
 // replay sends traffic until the rollout ends or the time is up, and returns its status.
 func (s *simulation) replay(limit time.Duration) *donav1.RolloutStatus {
+	return s.replayWhile(limit, func() bool { return s.latest().Record.EndedMs == 0 })
+}
+
+func (s *simulation) replayWhile(limit time.Duration, condition func() bool) *donav1.RolloutStatus {
 	var inFlight sync.WaitGroup
 	var pause time.Duration // a burst saves up its gaps
-	for end := time.Now().Add(limit); time.Now().Before(end) && s.latest().Record.EndedMs == 0; s.position++ {
+	for end := time.Now().Add(limit); time.Now().Before(end) && condition(); s.position++ {
 		r := s.trace.requests[s.position%len(s.trace.requests)]
 		if pause += time.Duration(s.random.ExpFloat64() / s.rate * float64(time.Second)); !r.burst {
 			time.Sleep(pause)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/dodona-project/dodona/host/internal/replication"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -176,7 +177,7 @@ func (b *backend) Admit(d store.Durability) error {
 		return nil
 	}
 	if n := l.online.Load(); d == store.Hard && n < int64(b.o.Replicas) {
-		return fmt.Errorf("%w: durable writes require %d replicas (store.redis.replicas), %d are connected; start the replicas or lower the setting", store.ErrUnavailable, b.o.Replicas, n)
+		return fmt.Errorf("%w: durable writes require %d replicas (store.redis.replicas), %d are connected; start the replicas or lower the setting", replication.ErrTooFew, b.o.Replicas, n)
 	}
 	return nil
 }
@@ -209,7 +210,7 @@ func (b *backend) Info() store.Info {
 		info.State = err.Error()
 	}
 	if n := b.link.online.Load(); n < int64(b.o.Replicas) {
-		info.State = fmt.Sprintf("durable writes are rejected: they require %d replicas, %d are connected; reads and best-effort writes still work", b.o.Replicas, n)
+		info.State = fmt.Sprintf("%s: they require %d replicas, %d are connected; reads and best-effort writes still work", replication.State, b.o.Replicas, n)
 	}
 	return info
 }

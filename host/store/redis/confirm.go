@@ -211,6 +211,23 @@ func (b *backend) follow(ctx context.Context, seq uint64, deadline time.Time) (*
 	}
 }
 
+// replicaGrace is how long reads wait for missing replicas. After that they return unconfirmed
+// writes, because otherwise one such write would keep every rollback from the callers.
+const replicaGrace = 5 * time.Second
+
+func (l *link) setOnline(replicas int64, required int) {
+	if l.online.Store(replicas); replicas >= int64(required) {
+		l.shortSince.Store(nil)
+	} else {
+		l.shortSince.CompareAndSwap(nil, new(time.Now()))
+	}
+}
+
+func (l *link) replicasLost() bool {
+	since := l.shortSince.Load()
+	return since != nil && time.Since(*since) > replicaGrace
+}
+
 // shown waits until what a View has read is confirmed.
 func (b *backend) shown(ctx context.Context, l *link, r *round) error {
 	err := l.wait(ctx, r, b.patience())

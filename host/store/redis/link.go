@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -32,12 +33,13 @@ type link struct {
 	epoch  uint64
 	client *redis.Client
 
-	durable   bool   // nothing is lost at a crash of the server; under backend.mu
-	kept      uint64 // see store.Info, as first
-	first     uint64
-	adoption  *store.Adoption
-	online    atomic.Int64  // replicas that are connected
-	confirmed atomic.Uint64 // newest hard revision known to be confirmed
+	durable    bool   // nothing is lost at a crash of the server; under backend.mu
+	kept       uint64 // see store.Info, as first
+	first      uint64
+	adoption   *store.Adoption
+	online     atomic.Int64              // replicas that are connected
+	shortSince atomic.Pointer[time.Time] // nil while there are enough of them
+	confirmed  atomic.Uint64             // newest hard revision known to be confirmed
 
 	attended atomic.Bool // see backend.attend
 

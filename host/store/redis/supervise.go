@@ -99,7 +99,7 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 		}
 	}
 	durable := b.assess(p, &s)
-	l.online.Store(s.replicas)
+	l.setOnline(s.replicas, b.o.Replicas)
 	b.mu.Lock()
 	l.durable = durable
 	if b.link == l {
@@ -238,7 +238,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	}
 	l.durable = b.assess(p, s)
 	l.kept, l.first, l.adoption = s.found.Kept, s.found.First, s.found.Adoption
-	l.online.Store(s.replicas)
+	l.setOnline(s.replicas, b.o.Replicas)
 	before := b.seenNow()
 	keys, args := b.ask(&store.Query{})
 	args[0] = l.whose

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
@@ -41,9 +42,13 @@ func AwaitStore[R any](ctx context.Context, call func() (R, error)) (R, error) {
 // failOverUnary repeats a call on the other hosts until one has its store.
 func (c *Conn) failOverUnary(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	var from peer.Peer
-	options = append(slices.Clip(options), grpc.Peer(&from))
+	var trailer metadata.MD
+	options = append(slices.Clip(options), grpc.Peer(&from), grpc.Trailer(&trailer))
 	for attempt := 1; ; attempt++ {
 		err := invoke(ctx, method, request, reply, conn, options...)
+		for _, warning := range trailer.Get(reason.WarningKey) {
+			c.owner.Warnf("%s", warning)
+		}
 		if !lacksStore(err) || attempt == len(c.addresses) || !c.switchHost(ctx, &from) {
 			return err
 		}

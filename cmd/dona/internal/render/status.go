@@ -26,6 +26,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 			out = append(append(out, ""), lines...)
 		}
 	}
+	out = append(out, s.experience(reply)...)
 	for _, warning := range reply.GetWarnings() {
 		out = append(out, s.Warn("warning: "+Clean(warning)))
 	}
@@ -40,6 +41,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	section(s.variants(reply))
 	section(s.endpoints(slices.Concat(c.GetEndpoints(), reply.GetStartingEndpoints())))
 	section(s.lastResort(c.GetLastResort().GetEndpoints()))
+	section(s.endpointErrors(reply.GetHealth().GetErrors()))
 	section(s.health(reply.GetChecks()))
 	section(s.Flags(c.GetFlags(), reply.GetExposures()))
 	section(s.exposures(reply.GetExposures()))
@@ -50,6 +52,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	if reply.GetShared() != nil {
 		section(s.Shared(reply))
 	}
+	section(s.callers(reply.GetHealth().GetCallers()))
 	section(s.watchers(c.GetVersion(), reply.GetWatchers()))
 	if reply.GetAuditSequence() > 0 {
 		section([]string{s.Dim(fmt.Sprintf("audit: %d entries, head %s", reply.GetAuditSequence(), Clean(reply.GetAuditHead())))})
@@ -295,7 +298,7 @@ func (s Style) Overview(replies []*donav1.StatusReply) []string {
 		t.add(Clean(c.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(len(c.GetEndpoints())),
 			strconv.Itoa(len(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
 	}
-	return t.lines(s)
+	return append(s.failingServices(replies), t.lines(s)...)
 }
 
 func sorted[V any](m map[string]V) []string {

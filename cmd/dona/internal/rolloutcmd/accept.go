@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -31,7 +32,10 @@ they have exited.
   dona rollout accept web --variant v3 --difference 'not-found:GET /cart'
 
 The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
-empty and slow. "dona rollout report" lists the routes.`,
+empty and slow. "dona rollout report" lists the routes.
+
+The difference "migration" declares that the previous version must get no requests
+after the promotion to find out whether it does better.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNames(cmd, "variant"); err != nil {
@@ -64,7 +68,7 @@ func checkNames(cmd *cobra.Command, flags ...string) error {
 
 func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest) error {
 	st, err := cliapp.Call(c, "accept "+request.Service, c.Control.ControlRollout, request)
-	if errors.Is(err, reason.NoCompareGate) {
+	if errors.Is(err, reason.UnknownAction) {
 		return cliapp.Failf("UNIMPLEMENTED", "the host at %s has no compare gate, which requires 0.4.0; to release the variant again, use dona rollout lift", c.Target)
 	} else if err != nil {
 		return err
@@ -78,7 +82,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		accepted = []string{rollout.GetDifference()}
 	}
 	for _, difference := range accepted {
-		if !strings.Contains(difference, ":") {
+		if !strings.Contains(difference, ":") && difference != comparison.Migration {
 			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
 		}
 	}

@@ -3,6 +3,7 @@
 package rolloutcmd
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -27,8 +29,7 @@ func rolloutCommand(a *cliapp.App) *cobra.Command {
 		controlCommand(a, "approve", "Approve the step that is awaiting approval", donav1.ControlRolloutRequest_ACTION_APPROVE),
 		promoteCommand(a),
 		controlCommand(a, "abort", "Stop a rollout and return the weights to stable; flags can still route to the canary", donav1.ControlRolloutRequest_ACTION_ABORT),
-		controlCommand(a, "rollback", "Return all traffic to stable and quarantine the canary, also after promotion", donav1.ControlRolloutRequest_ACTION_ROLLBACK),
-		liftCommand(a), weightsCommand(a))
+		rollbackCommand(a), liftCommand(a), weightsCommand(a))
 }
 
 func statusCommand(a *cliapp.App) *cobra.Command {
@@ -67,6 +68,39 @@ func controlCommand(a *cliapp.App, verb, short string, action donav1.ControlRoll
 		},
 	}
 	cliapp.ReasonFlag(cmd, &reason)
+	return cmd
+}
+
+func rollbackCommand(a *cliapp.App) *cobra.Command {
+	request := &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_ROLLBACK}
+	cmd := &cobra.Command{
+		Use:   "rollback SERVICE",
+		Short: "Return all traffic to stable and quarantine the canary, also after promotion",
+		Long: `Return all traffic to the stable variant of the latest rollout, or to any standby or
+retired variant, and quarantine the variant that it replaces.
+
+If the earlier variant is not running, start it afterwards. The current one serves
+until then.
+
+  dona rollout rollback web
+  dona rollout rollback web --to v1`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkNames(cmd, "to"); err != nil {
+				return err
+			}
+			if request.Service = args[0]; request.Variant != "" {
+				request.Action = donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO
+			}
+			err := sendControl(a, cmd, "rollback", request)
+			if request.Variant != "" && errors.Is(err, reason.UnknownAction) {
+				return cliapp.Failf("UNIMPLEMENTED", "--to requires a host of 0.4.0 or later; name %s as the variant in dona apply instead", request.Variant)
+			}
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&request.Variant, "to", "", "standby or retired `VARIANT` to return to (default: the latest rollout's stable variant)")
+	cliapp.ReasonFlag(cmd, &request.Reason)
 	return cmd
 }
 
@@ -121,6 +155,9 @@ func sendControl(a *cliapp.App, cmd *cobra.Command, verb string, request *donav1
 		return cliapp.CallAndPrint(c, fmt.Sprintf("%s %s", verb, request.GetService()), c.Control.ControlRollout, request, func(st *donav1.RolloutStatus) []string {
 			if request.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE {
 				return []string{fmt.Sprintf("%s: the quarantine of %s is lifted", request.GetService(), request.GetVariant())}
+			}
+			if to := request.GetVariant(); to != "" && to != st.GetStableVariant() {
+				return []string{fmt.Sprintf("%s: %s already has all traffic", request.GetService(), to)}
 			}
 			return []string{render.Line(render.Rollout{Status: st})}
 		})

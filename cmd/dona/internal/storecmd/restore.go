@@ -66,7 +66,8 @@ segments to the data directory and changes nothing else.`,
 				}
 			}
 			if got.Store {
-				lines = append(lines, "start the host once its keys are in place")
+				lines = append(lines, "start the host once its keys are in place",
+					"then check dona status and run dona store release; until then, the host stops no instance")
 			}
 			object := map[string]any{"file": args[0], "data_dir": dir, "archive_files": got.ArchiveFiles}
 			if got.Store && got.Redis != "" {

@@ -286,12 +286,15 @@ func releaseCommand(a *cliapp.App) *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
 		Use:   "release [--reason TEXT]",
-		Short: "Send the configuration to clients again after an adoption",
+		Short: "Confirm the store's contents after an adoption or a restore",
 		Long: `After "dona store adopt", clients keep the configuration that they had and get no updates.
 Restore your flags, policies, weights, ingress and sharing rules, pool configuration and
 revocations first, and set every rolled-back variant that still runs to 0%. This command
-then publishes the store's contents on all hosts. It is audited, and does nothing if no
-adoption is waiting for it.
+then publishes the store's contents on all hosts. It is audited, and does nothing if
+nothing is waiting for it.
+
+After "dona store restore", clients do get the configuration, but no instance is stopped
+and no variant that was already running is rolled out until you run this command.
 
   dona apply -f services/ && dona store release --reason 'restored from Git'`,
 		Args: cliapp.Args(),

@@ -26,6 +26,9 @@ func TestDashboardAndAlerts(t *testing.T) {
 	m := s.newMailbox()
 	s.startMTLSHost("web")
 	s.sh("dona token create prometheus --role viewer >token")
+	proxyMetrics := s.Address()
+	s.start("proxy", "dona proxy --identity id-web --service web --listen %s --metrics-listen %s", s.Address(), proxyMetrics)
+	s.settle("dona flag set empty dark --type bool")
 	s.Write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [deploy/prometheus/alerts.yml]
 scrape_configs:
@@ -34,7 +37,8 @@ scrape_configs:
     tls_config: {ca_file: id-web/bundle.pem}
     authorization: {credentials_file: token}
     static_configs: [{targets: [%q]}]
-`, s.sh("echo -n $DONA_HTTP_LISTEN")))
+  - {job_name: proxy, static_configs: [{targets: [%q]}]}
+`, s.sh("echo -n $DONA_HTTP_LISTEN"), proxyMetrics))
 	address := s.Address()
 	s.start("prometheus", "prometheus --config.file prometheus.yml --storage.tsdb.path tsdb --web.listen-address %s", address)
 	s.registerIdleVariants()
@@ -53,11 +57,12 @@ scrape_configs:
 			_, _ = workload.ReportStats(t.Context(), &donav1.StatsBatch{ReporterId: "r", Calls: []*donav1.CallOutcome{
 				{Service: "web", Variant: "v1", UnixMs: now, Count: 30, LatencyUs: 20_000, Success: true},
 				{Service: "web", Variant: "v2", UnixMs: now, Count: 10, LatencyUs: 90_000},
-			}})
+			}, RoutingProblems: []*donav1.RoutingProblems{{Service: "empty", Unroutable: 5}}})
 			return returnsData(address, query)
 		})
 	}
 	m.await(&m.accepted, `"summary":"web: v2 was rolled back to v1 at 25% (step 1 of 2)"`)
+	m.await(&m.accepted, `"summary":"empty: outage alarm raised"`)
 	systest.Until(s, "errors in the chart", func() bool { return strings.Contains(s.post("Insights/GetRollout", `{"service":"web"}`), `"errors":`) })
 }
 

@@ -9,11 +9,12 @@ import { useQuery } from "../query";
 import { rolloutLink } from "../router";
 import { usePermissions } from "../session";
 import { StartRollout } from "./rollout-start";
+import { Callers, Experience } from "./service-callers";
 import { Endpoints } from "./service-endpoints";
 import { Explain } from "./service-explain";
 import { Flags } from "./service-flags";
 
-function Notices({ status: { rollout, warnings = [], checks, watchers } }: { status: StatusReply }) {
+function Notices({ status: { rollout, warnings = [], checks, watchers, health } }: { status: StatusReply }) {
   const rejected = watchers?.rejected?.map((r) => `A client rejected version ${r.version}: ${r.rejected_reason}`) ?? [];
   return (
     <>
@@ -22,7 +23,7 @@ function Notices({ status: { rollout, warnings = [], checks, watchers } }: { sta
           Rollout <strong>{transition(rollout)}</strong> is {stateName(rollout).toLowerCase()}.
         </Notice>
       )}
-      {[rollout?.alarm, checks?.alarm].map(
+      {[...new Set([rollout?.alarm, checks?.alarm, ...(health?.alarms ?? [])])].map(
         (text) =>
           text && (
             <Notice key={text} tone="bad">
@@ -151,6 +152,7 @@ export function Service({ service }: { service: string }) {
       <Loaded query={query}>
         {(status) => (
           <>
+            <Experience status={status} />
             <Notices status={status} />
             <div class="columns">
               <Variants status={status} />
@@ -158,6 +160,7 @@ export function Service({ service }: { service: string }) {
             </div>
             <Flags service={service} status={status} />
             <Endpoints status={status} />
+            <Callers status={status} />
             <div class="columns">
               <Explain service={service} />
               <History service={service} />

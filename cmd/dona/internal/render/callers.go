@@ -1,0 +1,73 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// experience shows what a service's callers get, and why.
+func (s Style) experience(reply *donav1.StatusReply) (lines []string) {
+	h := reply.GetHealth()
+	switch {
+	case h == nil: // an older host
+	case h.Failing:
+		lines = append(lines, s.Warn("FAILING: "+Clean(h.Summary)))
+	default:
+		lines = append(lines, Clean(h.Summary))
+	}
+	for _, cause := range h.GetCauses() {
+		lines = append(lines, s.Warn("problem: "+Clean(cause)))
+	}
+	for _, alarm := range h.GetAlarms() {
+		if alarm != reply.GetRollout().GetAlarm() { // the rollout's block shows that one
+			lines = append(lines, s.Warn("alarm: "+Clean(alarm)))
+		}
+	}
+	return lines
+}
+
+func (s Style) failingServices(replies []*donav1.StatusReply) (lines []string) {
+	for _, r := range replies {
+		if h := r.GetHealth(); h.GetOutage() != nil {
+			lines = append(lines, s.Warn(Clean(fmt.Sprintf("FAILING: %s: %s; see dona status %[1]s", r.GetConfig().GetService(), h.Summary))))
+		}
+	}
+	return lines
+}
+
+func (s Style) endpointErrors(all []*donav1.EndpointError) []string {
+	if len(all) == 0 {
+		return nil
+	}
+	t := &table{}
+	t.add("LAST ERROR", "AT", "ENDPOINT", "VARIANT")
+	for _, e := range all {
+		t.add(dash(e.Code), timeOfDay(e.Unix), dash(e.EndpointId), Clean(e.Variant))
+	}
+	return t.lines(s)
+}
+
+// callers lists the callers of all hosts.
+func (s Style) callers(all []*donav1.CallerStatus) []string {
+	if len(all) == 0 {
+		return nil
+	}
+	t := &table{}
+	t.add("CALLER", "HOST", "LAST REPORT", "NOTE")
+	for _, c := range all {
+		note := "-"
+		switch {
+		case c.Outdated:
+			note = "stopped, or cut off with outdated weights"
+		case c.Ignored:
+			note = "not a reporter, so its reports are ignored"
+		}
+		t.add(Clean(cmp.Or(c.Service, c.Id)), Clean(c.HostId), timeOfDay(c.LastReportUnix), note)
+	}
+	return t.lines(s)
+}
+
+func timeOfDay(unix int64) string { return time.Unix(unix, 0).Format(time.TimeOnly) }

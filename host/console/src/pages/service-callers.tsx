@@ -1,0 +1,52 @@
+import type { StatusReply } from "../api.gen";
+import { Ago, Badge, Card, Notice } from "../components/layout";
+import { Table } from "../components/table";
+import { num } from "../format";
+
+/** What callers experience, and why. */
+export function Experience({ status: { health = {} } }: { status: StatusReply }) {
+  const { summary = "", failing, causes = [] } = health;
+  const sentence = `${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`;
+  return (
+    <>
+      {failing ? (
+        <Notice tone="bad">
+          <strong>{sentence}</strong>
+        </Notice>
+      ) : (
+        summary && <p class="note">{sentence}</p>
+      )}
+      {causes.map((text) => (
+        <Notice key={text} tone={failing ? "bad" : "warn"}>
+          {text}
+        </Notice>
+      ))}
+    </>
+  );
+}
+
+export function Callers({ status: { health } }: { status: StatusReply }) {
+  if (!health?.callers) return null;
+  return (
+    <Card title="Callers" note="Those that reported to any host in the last hour.">
+      <Table
+        rows={health.callers}
+        id={(caller) => caller.id ?? ""}
+        empty={null}
+        columns={[
+          [
+            "Caller",
+            (caller) => (
+              <>
+                {caller.service ?? caller.id} {caller.outdated && <Badge tone="warn">Stopped or cut off</Badge>}{" "}
+                {caller.ignored && <Badge tone="warn">Reports ignored</Badge>}
+              </>
+            ),
+          ],
+          ["Host", (caller) => caller.host_id],
+          ["Last report", (caller) => <Ago ms={num(caller.last_report_unix) * 1000} />],
+        ]}
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,195 @@
+package callers
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// outdatedAfter is the silence after which a caller should have confirmed new weights.
+const outdatedAfter = quietInterval + 15*time.Second
+
+// Plane is the part of the service plane that explains an outage.
+type Plane interface {
+	Weights(tx store.ReadTx, service string) (*statev1.Weights, uint64, error)
+	VariantHistory(tx store.ReadTx, service string) (*statev1.VariantHistory, error)
+	Instances(tx store.ReadTx, service, variant string) ([]*statev1.EndpointState, error)
+}
+
+// diagnosis finds the causes of a service's trouble.
+type diagnosis struct {
+	*donav1.ServiceHealth
+	service string
+	status  *donav1.StatusReply
+	history *statev1.VariantHistory
+}
+
+// Explain describes what a service's callers experience, given the rest of its status.
+func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.ServiceHealth, error) {
+	service := status.Config.Service
+	log, logErr := load(tx, service)
+	history, historyErr := plane.VariantHistory(tx, service)
+	weights, weightsVersion, err := plane.Weights(tx, service)
+	if err := cmp.Or(logErr, historyErr, err); err != nil {
+		return nil, err
+	}
+	d := diagnosis{&donav1.ServiceHealth{Callers: log.Callers, Errors: log.Errors}, service, status, history}
+	if bad(log.Outage) >= minFailures {
+		d.Outage = log.Outage
+	}
+	d.summarize()
+	for _, variant := range d.expected(weights) {
+		if d.eligible(variant) {
+			d.explainFailures(variant)
+			continue
+		}
+		instances, err := plane.Instances(tx, service, variant)
+		if err != nil {
+			return nil, err
+		}
+		d.addCause("%s %s%s", variant, d.whyUnavailable(variant, instances), d.alternative(variant))
+	}
+	if d.Outage.GetUnroutable() > 0 && len(d.Causes)+len(status.Config.Endpoints) == 0 {
+		d.addCause("no instance is registered; start one")
+	}
+	d.explainCallers(weightsVersion)
+	return d.ServiceHealth, nil
+}
+
+func (d diagnosis) addCause(format string, args ...any) {
+	if cause := fmt.Sprintf(format, args...); len(d.Causes) < maxListed && !slices.Contains(d.Causes, cause) {
+		d.Causes = append(d.Causes, cause)
+	}
+}
+
+func (d diagnosis) summarize() {
+	var requests, failed uint64
+	for _, v := range d.status.Stats {
+		requests, failed = requests+v.Requests, failed+v.Errors
+	}
+	switch o := d.Outage; {
+	case o != nil:
+		d.Failing, d.Summary = true, fmt.Sprintf("%s: %d of the last %d requests", symptom(o), bad(o), o.Requests)
+	case requests == 0:
+		d.Summary = "no request was reported in the last minute"
+	default:
+		d.Failing, d.Summary = failsOften(failed, requests), fmt.Sprintf("%d of %d requests failed in the last minute", failed, requests)
+	}
+}
+
+func failsOften(failed, requests uint64) bool { return failed >= minFailures && 10*failed > requests }
+
+// expected lists the variants that should serve. Without weights, any one is enough.
+func (d diagnosis) expected(weights *statev1.Weights) (variants []string) {
+	for _, w := range slices.Concat(weights.Weights, d.status.Config.Weights) { // the latter may have failed over
+		if w.Weight+w.BasisPoints > 0 {
+			variants = append(variants, w.Variant)
+		}
+	}
+	if len(variants) == 0 {
+		for _, e := range slices.Concat(d.status.Config.Endpoints, d.status.StartingEndpoints) {
+			variants = append(variants, e.Variant)
+		}
+		for _, e := range d.status.Config.LastResort.GetEndpoints() {
+			variants = append(variants, e.Endpoint.Variant)
+		}
+	}
+	variants = slices.Compact(slices.Sorted(slices.Values(variants)))
+	variants = variants[:min(len(variants), maxListed)]
+	if len(weights.Weights) == 0 && slices.ContainsFunc(variants, d.eligible) {
+		return slices.DeleteFunc(variants, func(variant string) bool { return !d.eligible(variant) })
+	}
+	return variants
+}
+
+// running reports whether a variant has a healthy endpoint in an allowed region.
+func (d diagnosis) running(variant string) bool {
+	regions := d.status.Config.Residency.GetAllowedRegions()
+	return slices.ContainsFunc(d.status.Config.Endpoints, func(e *donav1.Endpoint) bool {
+		return e.Variant == variant && e.LbWeight > 0 && (len(regions) == 0 || slices.Contains(regions, e.Region))
+	})
+}
+
+func (d diagnosis) eligible(variant string) bool {
+	return d.running(variant) && !slices.Contains(d.status.Config.QuarantinedVariants, variant)
+}
+
+func (d diagnosis) whyUnavailable(variant string, instances []*statev1.EndpointState) string {
+	if d.running(variant) {
+		return fmt.Sprintf("is quarantined; to use it anyway, run dona rollout lift %s %s", d.service, variant)
+	}
+	for _, e := range instances {
+		switch {
+		case e.Failure != "":
+			return fmt.Sprintf("has no healthy instance (%s: %s)", e.Endpoint.Address, e.Failure)
+		case e.Failed, e.Out:
+			return fmt.Sprintf("has no healthy instance (%s fails its health checks)", e.Endpoint.Address)
+		case !e.Draining:
+			return "has no instance in a region that the residency policy allows"
+		}
+	}
+	if slices.ContainsFunc(d.status.Config.LastResort.GetEndpoints(), func(e *donav1.LastResortEndpoint) bool {
+		return e.Endpoint.Variant == variant && e.Cause == donav1.LastResortEndpoint_CAUSE_SILENT
+	}) {
+		return "has lost contact with the hosts; check its machines and their network"
+	}
+	return "has no running instance; start one"
+}
+
+func (d diagnosis) explainFailures(variant string) {
+	at := slices.IndexFunc(d.status.Stats, func(v *donav1.VariantStats) bool { return v.Variant == variant })
+	if d.Outage.GetFailed() == 0 && (at < 0 || !failsOften(d.status.Stats[at].Errors, d.status.Stats[at].Requests)) {
+		return
+	}
+	for _, e := range slices.Backward(d.Errors) {
+		if e.Variant != variant {
+			continue
+		}
+		if e.Code == "unreachable" {
+			d.addCause("callers cannot connect to %s (endpoint %s); check its registered address and the network", variant, e.EndpointId)
+		} else {
+			d.addCause("%s fails requests (last error: %s); check its logs and dependencies%s", variant, cmp.Or(e.Code, "unknown"), d.alternative(variant))
+		}
+		return
+	}
+}
+
+// alternative returns advice on moving a variant's traffic to another that is running, or "".
+func (d diagnosis) alternative(variant string) string {
+	if w := d.status.Config.Weights; len(w) > 1 && w[0].Variant == variant && w[0].UnderAnalysis && d.eligible(w[1].Variant) {
+		return "; to end its rollout now, run dona rollout rollback " + d.service
+	}
+	for _, v := range slices.Backward(d.history.Variants) {
+		if v.Variant != variant && v.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED && d.eligible(v.Variant) {
+			return fmt.Sprintf("; to return to %s, run dona rollout rollback %s --to %[1]s", v.Variant, d.service)
+		}
+	}
+	for _, other := range d.status.Config.QuarantinedVariants {
+		if other != variant && d.running(other) && !d.running(variant) {
+			return fmt.Sprintf("; %s is running but quarantined: to use it, run dona rollout lift %s %[1]s, then dona rollout weights %[2]s %[1]s=100", other, d.service)
+		}
+	}
+	return ""
+}
+
+// explainCallers names the callers whose experience is missing from the statistics.
+func (d diagnosis) explainCallers(weightsVersion uint64) {
+	slices.SortFunc(d.Callers, func(a, b *donav1.CallerStatus) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Id, b.Id))
+	})
+	reporters := d.status.Policy.GetReporters()
+	for _, c := range d.Callers {
+		c.Outdated = c.ConfigVersion != 0 && c.ConfigVersion < weightsVersion && age(c.LastReportUnix) > outdatedAfter
+		c.Ignored = c.Ignored && len(reporters) > 0 && !slices.Contains(reporters, c.Service)
+		if c.Ignored && len(d.status.Stats) == 0 {
+			d.addCause("the reports of %s are ignored, because the policy's reporters are %s; change them with dona policy set %s --reporter",
+				cmp.Or(c.Service, "an unnamed caller"), strings.Join(reporters, ", "), d.service)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package callers
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	outageIndex = "callers/outages" // by the time of the latest report
+
+	maxListed  = 32 // callers, and endpoint errors
+	callerTTL  = time.Hour
+	failureTTL = 5 * time.Minute // of errors, and of an outage without further requests
+
+	outageRate  = 0.9
+	minFailures = 3
+	alarmAfter  = 10 * time.Second
+)
+
+func key(service string) string { return "callers/" + service }
+
+// load returns a service's log without what has expired. A corrupt one starts again.
+func load(tx store.ReadTx, service string) (*statev1.CallerLog, error) {
+	log := new(statev1.CallerLog)
+	_, err := store.Load(tx, key(service), log)
+	if errors.Is(err, store.ErrDamaged) {
+		return new(statev1.CallerLog), nil
+	}
+	log.Callers = slices.DeleteFunc(log.Callers, func(c *donav1.CallerStatus) bool { return age(c.LastReportUnix) > callerTTL })
+	log.Errors = slices.DeleteFunc(log.Errors, func(e *donav1.EndpointError) bool { return age(e.Unix) > failureTTL })
+	if age(log.Outage.GetLastUnix()) > failureTTL {
+		log.Outage = nil
+	}
+	return log, err
+}
+
+func age(unix int64) time.Duration { return time.Since(time.Unix(unix, 0)) }
+
+func save(tx store.Tx, service string, log *statev1.CallerLog) error {
+	if err := store.Save(tx, key(service), log); err != nil {
+		return err
+	}
+	if log.Outage == nil {
+		return tx.IndexDelete(outageIndex, service)
+	}
+	return tx.IndexPut(outageIndex, service, uint64(log.Outage.LastUnix))
+}
+
+// Delete removes the log of a service.
+func Delete(tx store.Tx, service string) error {
+	return cmp.Or(tx.Delete(key(service)), tx.IndexDelete(outageIndex, service))
+}
+
+func loadOutages(tx store.ReadTx) (map[string]*donav1.Outage, error) {
+	// The rounded bound lets a remote store answer a repeated run from what it has read.
+	entries, err := tx.Scan(outageIndex, uint64(time.Now().Add(-failureTTL).Truncate(time.Minute).Unix()), store.MaxScore, 0)
+	outages := map[string]*donav1.Outage{}
+	for _, e := range entries {
+		log, loadErr := load(tx, e.Member)
+		if err = cmp.Or(err, loadErr); log.Outage != nil {
+			outages[e.Member] = log.Outage
+		}
+	}
+	return outages, err
+}
+
+// merge adds news to a log, without changing the news.
+func merge(log, news *statev1.CallerLog) {
+	for _, c := range news.Callers {
+		addCaller(log, proto.CloneOf(c))
+	}
+	for _, e := range news.Errors {
+		addError(log, e)
+	}
+	if latest := news.Outage; latest != nil {
+		log.Outage = sum(log.Outage, latest)
+		if 2*bad(latest) < latest.Requests || float64(bad(log.Outage)) < outageRate*float64(log.Outage.Requests) {
+			log.Outage = nil
+		}
+	}
+}
+
+// addCaller keeps the callers that reported last.
+func addCaller(log *statev1.CallerLog, c *donav1.CallerStatus) {
+	if i := slices.IndexFunc(log.Callers, func(old *donav1.CallerStatus) bool { return old.Id == c.Id }); i >= 0 {
+		old := log.Callers[i]
+		if old.LastReportUnix > c.LastReportUnix { // it has moved to another host
+			return
+		}
+		if c.Service == "" {
+			c.Service, c.Ignored = old.Service, old.Ignored
+		}
+		c.ConfigVersion = max(c.ConfigVersion, old.ConfigVersion)
+		log.Callers = slices.Delete(log.Callers, i, i+1)
+	}
+	log.Callers = appendBounded(log.Callers, c)
+}
+
+func addError(log *statev1.CallerLog, e *donav1.EndpointError) {
+	log.Errors = appendBounded(slices.DeleteFunc(log.Errors, func(old *donav1.EndpointError) bool { return old.EndpointId == e.EndpointId }), e)
+}
+
+func appendBounded[T any](list []T, item T) []T {
+	return append(slices.Delete(list, 0, max(0, len(list)+1-maxListed)), item)
+}
+
+// sum accepts nil for earlier.
+func sum(earlier, later *donav1.Outage) *donav1.Outage {
+	return &donav1.Outage{
+		SinceUnix: cmp.Or(earlier.GetSinceUnix(), later.SinceUnix), LastUnix: max(earlier.GetLastUnix(), later.LastUnix),
+		Requests: earlier.GetRequests() + later.Requests, Failed: earlier.GetFailed() + later.Failed, Unroutable: earlier.GetUnroutable() + later.Unroutable,
+	}
+}
+
+func bad(o *donav1.Outage) uint64 { return o.GetFailed() + o.GetUnroutable() }
+
+func symptom(o *donav1.Outage) string {
+	if o.Unroutable > o.Failed {
+		return "callers get no endpoint"
+	}
+	return "callers' requests fail"
+}

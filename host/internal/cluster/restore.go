@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const restoredKey = adoptedPrefix + "restored"
+
+// Restore describes the latest restore or adoption. It is zero if there has been none.
+type Restore struct {
+	Since       time.Time // store clock
+	Unconfirmed bool      // a backup was restored, and not released
+	Held        bool      // the store was adopted, and not released
+}
+
+// LastRestore reads the latest restore. A corrupt record counts as an unconfirmed one.
+func (n *Node) LastRestore(tx store.ReadTx) (Restore, error) {
+	record, err := loadRestored(tx)
+	r := Restore{Unconfirmed: record.Unconfirmed, Held: n.Monitor.Held()}
+	if record.SinceMs != 0 {
+		r.Since = time.UnixMilli(record.SinceMs)
+	}
+	return r, err
+}
+
+func loadRestored(tx store.ReadTx) (*statev1.Restored, error) {
+	record := new(statev1.Restored)
+	_, err := store.Load(tx, restoredKey, record)
+	if errors.Is(err, store.ErrDamaged) {
+		return &statev1.Restored{SinceMs: tx.Now().UnixMilli(), Unconfirmed: true}, nil
+	}
+	return record, err
+}
+
+// RecordRestore notes that the store's data comes from a backup, until Release.
+func (n *Node) RecordRestore(ctx context.Context) error {
+	return n.store.Update(ctx, store.Hard, func(tx store.Tx) error {
+		return store.Save(tx, restoredKey, &statev1.Restored{SinceMs: tx.Now().UnixMilli(), Unconfirmed: true})
+	})
+}
+
+// confirmRestore reports whether a restored backup was waiting for its release.
+func confirmRestore(tx store.Tx) (bool, error) {
+	record, err := loadRestored(tx)
+	if err != nil || !record.Unconfirmed {
+		return false, err
+	}
+	record.Unconfirmed = false
+	return true, store.Save(tx, restoredKey, record)
+}

@@ -1,0 +1,129 @@
+// Package lifecycle decides when a variant retires and when its instances may stop. It is
+// pure: package rollout reads the evidence, and acts on the decision.
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Stage is a variant's place in its lifecycle.
+type Stage int
+
+// The stages.
+const (
+	Idle        Stage = iota // it has no traffic, and nothing is planned
+	Serving                  // it has weight, or is the stable variant of a rollout
+	Canary                   // it has weight while a rollout evaluates it
+	Retiring                 // its standby time is running
+	Retired                  // only an operator can return it to service
+	Quarantined              // it was rolled back
+)
+
+// AwaitsConfirmation is the reason that nothing stops after a restore.
+const AwaitsConfirmation = "the store was restored and may be outdated; check dona status, then run dona store release"
+
+// brokenRate is the failure rate at which a variant is of no use as a fallback.
+const brokenRate = 0.9
+
+// Variant is the current evidence about one variant.
+type Variant struct {
+	Name  string
+	Stage Stage
+
+	Eligible    int      // healthy endpoints in contact with a host
+	Unlisted    int      // other endpoints that may be serving
+	Regions     []string // of the eligible endpoints
+	FailureRate float64  // of its latest calls; 0 without any
+	Failing     bool
+
+	StandbyLeft        time.Duration
+	MinCapacityPercent int      // of its endpoints, required of its successors
+	Fallback           bool     // a rollout may still give it the traffic
+	Rolling            bool     // it serves until a rolling update has replaced its endpoints
+	ForcedOut          bool     // an operator gave it a weight of 0
+	Flags              []string // that route to it
+}
+
+// Service is what would remain if a variant stopped.
+type Service struct {
+	Unconfirmed bool // the state was restored, so it may be outdated
+	Variants    []Variant
+}
+
+// Decision is what happens to a variant.
+type Decision struct {
+	Stage       Stage
+	StandbyLeft time.Duration
+	Blocker     string // why it is still required, although it is on its way out
+	Stop        bool
+}
+
+// Next decides about a variant whose standby timer has run for elapsed. The timer must not
+// run while there is a Blocker.
+func Next(s Service, v Variant, elapsed time.Duration) Decision {
+	d := Decision{Stage: v.Stage, StandbyLeft: max(0, v.StandbyLeft-elapsed)}
+	if v.Stage != Retiring && v.Stage != Retired && v.Stage != Quarantined {
+		return d
+	}
+	if d.Blocker = s.blocker(v, d.StandbyLeft == 0); d.Blocker != "" {
+		return d
+	}
+	if v.Stage == Retiring && d.StandbyLeft == 0 {
+		d.Stage = Retired
+	}
+	d.Stop = d.Stage != Retiring
+	return d
+}
+
+func (s Service) blocker(v Variant, due bool) string {
+	switch {
+	case s.Unconfirmed:
+		return AwaitsConfirmation
+	case v.Fallback:
+		return "it takes over if the stable variant cannot serve"
+	case v.Stage == Quarantined && (v.Eligible+v.Unlisted == 0 || v.FailureRate >= brokenRate):
+		return "" // stable cannot be worse
+	case v.Stage == Retiring && due && v.Rolling && v.Eligible > 0:
+		return "the rolling update has not replaced all of its endpoints"
+	}
+	if reason := s.Shortfall(v); reason != "" {
+		return reason
+	}
+	if v.Stage == Retiring && due && len(v.Flags) > 0 {
+		return "flags route to it: " + strings.Join(v.Flags, ", ")
+	}
+	return ""
+}
+
+// Shortfall explains why the variants with traffic cannot replace v. It is empty if they can.
+func (s Service) Shortfall(v Variant) string {
+	have, uncovered := 0, slices.Clone(v.Regions)
+	for _, successor := range s.Variants {
+		switch {
+		case successor.Stage != Serving && successor.Stage != Canary:
+			continue
+		case successor.Eligible == 0:
+			return successor.Name + " has no eligible endpoint"
+		case !successor.Failing, v.ForcedOut:
+		case successor.Stage == Canary:
+			continue // its rollout decides about it, but it replaces nothing
+		case v.Stage != Quarantined || v.FailureRate < successor.FailureRate:
+			return successor.Name + " is failing requests"
+		}
+		have += successor.Eligible
+		uncovered = slices.DeleteFunc(uncovered, func(region string) bool { return slices.Contains(successor.Regions, region) })
+	}
+	switch need := ((v.Eligible+v.Unlisted)*v.MinCapacityPercent + 99) / 100; {
+	case have == 0:
+		return "no variant has weight"
+	case v.ForcedOut && v.Stage != Retiring:
+	case have < need:
+		return fmt.Sprintf("its successor has %d of the %d endpoints required to replace it", have, need)
+	case need > 0 && len(uncovered) > 0:
+		return "only it has endpoints in " + strings.Join(uncovered, ", ")
+	}
+	return ""
+}

@@ -1,0 +1,113 @@
+package verdictsim
+
+import (
+	"cmp"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+func withStandby(r *donav1.StartRolloutRequest) { r.StandbySeconds = new(uint32(600)) }
+
+func (s *simulation) standbyStops() (stop bool) {
+	must(s.t, s.store.View(s.t.Context(), func(tx store.ReadTx) error {
+		status, err := s.rollouts.VariantStatus(tx, web, stable)
+		stop = status.GetStop()
+		return err
+	}))
+	return stop
+}
+
+func TestFailuresAfterThePromotion(t *testing.T) {
+	total := onCanary(func(x *exchange) { x.failIf(true) })
+	for name, c := range map[string]struct {
+		scenario
+		respond  func(*exchange)
+		accepted string
+		rollback time.Duration // at most; 0 = never
+		noTrial  bool
+	}{
+		"every request":                 {respond: total, rollback: time.Minute},
+		"without cookies":               {scenario: scenario{notSticky: true}, respond: total, rollback: time.Minute},
+		"a quiet site":                  {scenario: scenario{rate: 0.1}, respond: total, rollback: time.Hour},
+		"a third":                       {respond: onCanary(func(x *exchange) { x.failIf(x.dice < 0.33) }), rollback: 10 * time.Minute},
+		"a shared outage":               {respond: func(x *exchange) { x.failIf(true) }},
+		"a partial one":                 {respond: func(x *exchange) { x.failIf(x.dice < 0.4) }},
+		"only the standby recovers":     {respond: func(x *exchange) { x.failIf(x.canary || x.elapsed < 10*time.Minute) }, rollback: 14 * time.Minute},
+		"the standby has no such pages": {respond: func(x *exchange) { x.status = 404; total(x) }},
+		"a migration":                   {respond: total, accepted: comparison.Migration, noTrial: true},
+		"another gate":                  {scenario: scenario{gate: "sequential"}, respond: total, noTrial: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.settings = withStandby
+			c.run(t, func(t *testing.T, s *simulation) {
+				if c.accepted != "" {
+					must(t, s.accept(canary, c.accepted))
+				}
+				s.expect(2*time.Hour, promoted, "")
+				time.Sleep(time.Second)
+				clear(s.cookies) // an open page stays with its variant, with or without a trial
+				var tried atomic.Int32
+				s.release.respond = func(x *exchange) {
+					if !x.canary && s.latest().Event == rollout.Promote {
+						if tried.Add(1); x.method != http.MethodGet && x.method != http.MethodHead {
+							t.Errorf("the standby got a %s", x.method)
+						}
+					}
+					c.respond(x)
+				}
+				begin := time.Now()
+				status := s.replayWhile(cmp.Or(c.rollback, 12*time.Minute), func() bool { return s.latest().Event == rollout.Promote })
+				t.Logf("%s after %s and %d requests to the standby: %s", status.State, time.Since(begin), tried.Load(), status.Reason)
+				if (status.State == rolledBack) != (c.rollback > 0) || (tried.Load() == 0) != c.noTrial || s.standbyStops() {
+					t.Fatal("wrong result")
+				}
+				if c.rollback > 0 {
+					return
+				}
+				if alarms := s.rollouts.Alarms(); len(alarms) != 1 {
+					t.Errorf("got the alarms %q", alarms)
+				}
+				s.release.respond, s.rate = nil, 1
+				s.replayWhile(12*time.Minute, func() bool { return true })
+				if alarms := s.rollouts.Alarms(); len(alarms) > 0 || !s.standbyStops() {
+					t.Errorf("the standby is kept after the recovery; alarms: %q", alarms)
+				}
+			})
+		})
+	}
+}
+
+func TestGoodReleasesRetireTheirStandby(t *testing.T) {
+	for _, name := range []string{"identical", "both fail 8%", "one broken client"} {
+		t.Run(name, func(t *testing.T) {
+			scenario{release: named(name), settings: withStandby}.run(t, func(t *testing.T, s *simulation) {
+				s.expect(time.Hour, promoted, "")
+				s.replayWhile(11*time.Minute, func() bool { return len(s.rollouts.Alarms()) == 0 })
+				if !s.standbyStops() {
+					t.Errorf("the standby is kept; alarms: %q", s.rollouts.Alarms())
+				}
+			})
+		})
+	}
+}
+
+func TestCallersAvoidACanaryThatNoHostWatches(t *testing.T) {
+	scenario{release: release{respond: onCanary(func(x *exchange) { x.failIf(true) })}, notSticky: true}.run(t, func(t *testing.T, s *simulation) {
+		setReporter := func(name string) {
+			must(t, s.plane.SetPolicy(t.Context(), "test", &donav1.SetServicePolicyRequest{Service: web, Reporters: []string{name}}, nil, nil))
+		}
+		setReporter("mistyped")
+		if status := s.replay(5 * time.Minute); status.State == rolledBack || s.canaryRequests > 60 {
+			t.Errorf("the canary is %s after %d requests", status.State, s.canaryRequests)
+		}
+		setReporter("proxy")
+		s.expect(5*time.Minute, rolledBack, "")
+	})
+}

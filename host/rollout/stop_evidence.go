@@ -1,0 +1,108 @@
+package rollout
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/lastresort"
+	"github.com/dodona-project/dodona/host/internal/lifecycle"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// lastCallsValid is how long a variant's latest calls describe it, if no others follow.
+const lastCallsValid = 10 * time.Minute
+
+// decide applies the lifecycle rule to a variant whose standby timer has run for elapsed.
+func (c *Controller) decide(tx store.ReadTx, l *lineup, variant string, elapsed time.Duration) (lifecycle.Decision, error) {
+	s, v, err := c.stopEvidence(tx, l, variant)
+	if err == nil && v.Stage == lifecycle.Retiring && v.StandbyLeft <= elapsed { // flags are costly to read
+		v.Flags, err = c.variants.FlagsRoutingTo(tx, l.service, variant)
+	}
+	if err != nil {
+		return lifecycle.Decision{}, err
+	}
+	return lifecycle.Next(s, v, elapsed), nil
+}
+
+// stopEvidence describes a variant, and the variants that serve in its place.
+func (c *Controller) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s lifecycle.Service, v lifecycle.Variant, err error) {
+	record := l.record(variant)
+	describe := func(name string) lifecycle.Variant {
+		regions, regionsErr := c.variants.EligibleRegions(tx, l.service, name)
+		calls, callsErr := c.lastCalls(tx, l.service, name)
+		err = cmp.Or(err, regionsErr, callsErr)
+		latest, _ := calls.latest(2 * minBaseline)
+		return lifecycle.Variant{
+			Name: name, Stage: l.stage(name), Eligible: l.eligible[name], Regions: regions, FailureRate: latest.value(),
+			Failing: record.GetFailingSuccessor() == name || latest.value() > max(record.GetFailureLimit(), defaultFailureLimit),
+		}
+	}
+	s.Unconfirmed = l.unconfirmed()
+	for _, name := range l.successors(variant) {
+		s.Variants = append(s.Variants, describe(name))
+	}
+	v = describe(variant)
+	v.StandbyLeft, v.MinCapacityPercent = millis(uint64(record.GetStandbyMs())), int(record.GetMinCapacityPercent())
+	v.Fallback = l.mayBeReinstated(variant) || l.rollingOut() && l.rollout.GetFallbackVariant() == variant
+	v.Rolling, v.ForcedOut = l.weights.Proportional && l.onStandby(variant), l.forcedOut(variant)
+	silent, inUse, unlistedErr := c.unlisted(tx, l.service, variant)
+	v.Unlisted = max(silent, inUse)
+	return s, v, cmp.Or(err, unlistedErr)
+}
+
+// successors lists the variants that have traffic, or that a rollback would give it to.
+func (l *lineup) successors(variant string) []string {
+	names := l.serving
+	if l.quarantined(variant) != nil {
+		names = l.withRequests()
+	}
+	if stable := l.rollout.GetSpec().GetStableVariant(); l.rollingOut() && !slices.Contains(names, stable) {
+		names = append(slices.Clip(names), stable)
+	}
+	return names
+}
+
+func (l *lineup) stage(variant string) lifecycle.Stage {
+	spec := l.rollout.GetSpec()
+	switch {
+	case l.quarantined(variant) != nil:
+		return lifecycle.Quarantined
+	case l.record(variant).GetStage() == retiring:
+		return lifecycle.Retiring
+	case l.rollingOut() && variant == spec.GetCanaryVariant():
+		return lifecycle.Canary
+	case l.rollingOut() && variant == spec.GetStableVariant(), slices.Contains(l.withRequests(), variant):
+		return lifecycle.Serving
+	case l.record(variant).GetStage() == retired:
+		return lifecycle.Retired
+	}
+	return lifecycle.Idle
+}
+
+// forcedOut reports whether an operator's weights name a variant with 0%.
+func (l *lineup) forcedOut(variant string) bool {
+	return l.weights.GetRolloutId() == "" && !slices.Contains(l.serving, variant) &&
+		slices.ContainsFunc(l.weights.GetWeights(), func(w *donav1.VariantWeight) bool { return w.Variant == variant })
+}
+
+// lastCalls returns up to a minute of a variant's latest calls.
+func (c *Controller) lastCalls(tx store.ReadTx, service, variant string) (outcomes, error) {
+	var w statev1.Window
+	err := loadOptional(tx, windowKey(service, variant), &w)
+	return outcomesAfter(&w, c.o.WallClock().Add(-lastCallsValid).Unix()), err
+}
+
+// unlisted counts a variant's silent endpoints, and the silent or unhealthy ones that callers
+// use successfully as a last resort.
+func (c *Controller) unlisted(tx store.ReadTx, service, variant string) (silent, inUse int, err error) {
+	state, err := lastresort.Load(tx, service)
+	if silent = lastresort.Silent(state, variant); err != nil || !lastresort.InUse(state, variant, tx.Now()) {
+		return silent, 0, err
+	}
+	instances, err := c.fleet.Instances(tx, service, variant)
+	unhealthy := slices.DeleteFunc(instances, func(e *statev1.EndpointState) bool { return !e.Failed && !e.Out })
+	return silent, silent + len(unhealthy), err
+}
