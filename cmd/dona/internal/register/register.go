@@ -45,6 +45,9 @@ type Config struct {
 	Stop         <-chan os.Signal // the first signal drains; each later one skips a wait
 	Reload       <-chan os.Signal // forwarded to Command; nil without one
 	Log          *slog.Logger
+
+	// Relocate is polled for a new address of the application. Optional.
+	Relocate func(context.Context) (_ dona.OwnEndpoint, _ Health, moved bool)
 }
 
 // ExitError reports that the command failed, or exited without being told to.
@@ -61,6 +64,7 @@ type supervisor struct {
 	exited       <-chan struct{}    // nil without a command
 	registration *dona.Registration // nil until the first passing health check
 	starting     *dona.Registration // reports a slow start until then; nil otherwise
+	served       bool               // a host has accepted a registration
 }
 
 // Run returns after a stop signal, the end of ctx, the command's exit, or a permanent rejection
@@ -73,12 +77,20 @@ func Run(ctx context.Context, c Config) (err error) {
 			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.Endpoint.Address)
 		}
 		if s.child, err = startChild(c.Command, c.Log); err != nil {
-			return fmt.Errorf("start the command: %w", err)
+			err = fmt.Errorf("start the command: %w", err)
+			if c.CrashTimeout > 0 {
+				ReportUnstartable(ctx, c, err)
+			}
+			return err
 		}
 		s.exited = s.child.exited
 		s.Log.Info("command started", "pid", c.Command.Process.Pid)
 	}
 	crashed, err := s.monitor(ctx)
+	for move, ok := errors.AsType[*relocation](err); ok; move, ok = errors.AsType[*relocation](err) {
+		s.relocate(ctx, move)
+		crashed, err = s.monitor(ctx)
+	}
 	if crashed {
 		err = s.reportCrash(ctx)
 	} else if err == nil {
@@ -111,6 +123,8 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 	defer cancel()
 	health := make(chan healthChange)
 	checks.Go(func() { s.watchHealth(ctx, health) })
+	moved := make(chan *relocation, 1)
+	checks.Go(func() { s.watchAddress(ctx, moved) })
 	tick := time.NewTicker(statusInterval)
 	defer tick.Stop()
 	for lease := ""; ; {
@@ -119,6 +133,8 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 			return false, nil
 		case <-s.Stop:
 			return false, nil
+		case move := <-moved:
+			return false, move
 		case sig := <-s.Reload:
 			_ = s.Command.Process.Signal(sig) // fails only if the command has exited
 		case <-s.exited:
@@ -141,11 +157,11 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 				continue
 			}
 			if id := s.registration.LeaseID(); id != lease {
-				lease = id
+				lease, s.served = id, true
 				s.Log.Info("endpoint registered", "service", s.Endpoint.Service, "variant", s.Endpoint.Variant, "endpoint", s.Endpoint.ID)
 			}
 			// Once the application has served, no control-plane error stops it.
-			if err := s.registration.Problem(); lease == "" && permanent(err) {
+			if err := s.registration.Problem(); !s.served && permanent(err) {
 				return false, err
 			}
 		}
@@ -195,9 +211,22 @@ func (s *supervisor) reportCrash(ctx context.Context) error {
 		}
 	}
 	err := s.setHealth(context.WithoutCancel(ctx), healthChange{cause: &ExitError{state: state}})
-	if err != nil || !atStartup || s.CrashTimeout == 0 {
-		return err
+	if err == nil && atStartup && s.CrashTimeout > 0 {
+		s.awaitCrashRecord(ctx)
 	}
+	return err
+}
+
+// ReportUnstartable reports a command that could not be started as a crash at startup.
+func ReportUnstartable(ctx context.Context, c Config, cause error) {
+	s := &supervisor{Config: c}
+	if s.setHealth(ctx, healthChange{cause: cause}) == nil {
+		s.awaitCrashRecord(ctx)
+		s.deregister(context.WithoutCancel(ctx), s.registration)
+	}
+}
+
+func (s *supervisor) awaitCrashRecord(ctx context.Context) {
 	timeout := time.After(s.CrashTimeout)
 	for s.registration.LeaseID() == "" && !permanent(s.registration.Problem()) && ctx.Err() == nil {
 		select {
@@ -209,7 +238,6 @@ func (s *supervisor) reportCrash(ctx context.Context) error {
 		s.Log.Warn("no host has recorded the crash, so a watch of this variant may get no result")
 		break
 	}
-	return nil
 }
 
 func (s *supervisor) drain(ctx context.Context) {

@@ -2,13 +2,16 @@ package registercmd
 
 import (
 	"context"
+	"crypto/sha256"
 	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -20,8 +23,10 @@ const (
 
 // reservePort picks a free TCP port that no other dona run picks until the lock is closed. The
 // command has to bind the port itself, perhaps much later, so the lock is the next UDP port.
-func reservePort() (port int, lock io.Closer, err error) {
-	for _, i := range rand.Perm(portCount / 2) {
+// The same key tries the ports in the same order, so that a restarted instance is where its
+// callers expect it, even while no host can tell them.
+func reservePort(key string) (port int, lock io.Closer, err error) {
+	for _, i := range rand.New(rand.NewChaCha8(sha256.Sum256([]byte(key)))).Perm(portCount / 2) {
 		port = firstPort + 2*i
 		if lock, err = net.ListenPacket("udp", "127.0.0.1:"+strconv.Itoa(port+1)); err != nil {
 			continue
@@ -39,13 +44,9 @@ func reservePort() (port int, lock io.Closer, err error) {
 // lookupTimeout limits how long resolving the hosts' names delays the application.
 const lookupTimeout = time.Second
 
-// ownIP returns the address from which this machine reaches the hosts, which is loopback only if
-// all of them are local. If it finds no route, it uses the first network interface.
-func ownIP(ctx context.Context, a *cliapp.App) (string, error) {
-	target, err := a.HostAddress()
-	if err != nil {
-		return "", err
-	}
+// ownIP returns the address from which this machine reaches the hosts in target, which is
+// loopback only if all of them are local. Without a route, it guesses the first network interface.
+func ownIP(ctx context.Context, target string) (ip string, guessed bool, err error) {
 	hosts, _ := dona.ParseTarget(target) // HostAddress has validated it
 	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -62,18 +63,57 @@ func ownIP(ctx context.Context, a *cliapp.App) (string, error) {
 		ip := conn.LocalAddr().(*net.UDPAddr).IP
 		_ = conn.Close()
 		if !ip.IsLoopback() {
-			return ip.String(), nil
+			return ip.String(), false, nil
 		}
 		local++
 	}
 	if local == len(hosts) {
-		return "127.0.0.1", nil
+		return "127.0.0.1", false, nil
 	}
 	addresses, _ := net.InterfaceAddrs()
 	for _, address := range addresses {
 		if network, ok := address.(*net.IPNet); ok && network.IP.IsGlobalUnicast() {
-			return network.IP.String(), nil
+			return network.IP.String(), true, nil
 		}
 	}
-	return "", cliapp.Configf("cannot find this machine's network address; set --address")
+	return "", false, cliapp.Configf("cannot find this machine's network address; set --address")
+}
+
+// followAddress returns a register.Config.Relocate that replaces an address that was a guess,
+// or that the machine no longer has. o must be as the user gave it, apart from the address.
+func (o options) followAddress(target string, guessed bool) func(context.Context) (dona.OwnEndpoint, register.Health, bool) {
+	current, port, _ := net.SplitHostPort(o.Endpoint.Address)
+	return func(ctx context.Context) (_ dona.OwnEndpoint, _ register.Health, moved bool) {
+		if !guessed && hasIP(current) {
+			return
+		}
+		ip, unrouted, err := ownIP(ctx, target)
+		if err != nil || unrouted {
+			return
+		}
+		next := o
+		next.Endpoint.Address = net.JoinHostPort(ip, port)
+		if ip != current && (!accepts(ctx, next.Endpoint.Address) || next.complete(o.Endpoint.Service) != nil) {
+			return
+		}
+		moved, current, guessed = ip != current, ip, false
+		return next.Endpoint, next.Health, moved
+	}
+}
+
+func hasIP(ip string) bool {
+	addresses, err := net.InterfaceAddrs()
+	return err != nil || slices.ContainsFunc(addresses, func(address net.Addr) bool {
+		network, ok := address.(*net.IPNet)
+		return ok && network.IP.String() == ip
+	})
+}
+
+// accepts reports whether something listens at an address.
+func accepts(ctx context.Context, address string) bool {
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", address)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }

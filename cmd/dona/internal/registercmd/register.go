@@ -3,6 +3,7 @@
 package registercmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -49,7 +50,7 @@ and then stops the command. Each further signal skips the current wait.`,
 			if o.Endpoint.Variant == "" || o.Endpoint.Address == "" {
 				return cliapp.Usagef("--variant and --address are required; see dona register --help")
 			}
-			if err := o.complete(args[0], args[1:]); err != nil {
+			if err := cmp.Or(o.complete(args[0]), o.setCommand(args[1:])); err != nil {
 				return err
 			}
 			ctx := cmd.Context()
@@ -92,6 +93,7 @@ type options struct {
 	enroll              workload.TokenFlags
 	labels              []string
 	release, stopSignal string
+	doneFile            string // only dona run
 }
 
 func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
@@ -114,8 +116,8 @@ func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
 	f.DurationVar(&o.StopTimeout, "stop-timeout", 10*time.Second, "how long the command has to exit after the stop signal before it is killed")
 }
 
-// complete validates the flags and fills in the derived settings. command may be empty.
-func (o *options) complete(service string, command []string) error {
+// complete validates the flags and fills in the derived settings.
+func (o *options) complete(service string) error {
 	e := &o.Endpoint
 	e.Service = service
 	if host, _, err := net.SplitHostPort(e.Address); err == nil {
@@ -153,6 +155,11 @@ func (o *options) complete(service string, command []string) error {
 			return cliapp.Usagef("--%s %v", flag.name, flag.err)
 		}
 	}
+	return nil
+}
+
+// setCommand accepts an empty command.
+func (o *options) setCommand(command []string) error {
 	if len(command) > 0 {
 		if _, err := exec.LookPath(command[0]); err != nil {
 			return cliapp.Usagef("cannot run the command: %v", err)

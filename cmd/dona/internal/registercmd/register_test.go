@@ -6,15 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
-// Without the lock, 200 picks of 2,000 ports would almost certainly collide.
+// Without the lock, the instances of one variant would all pick the same port.
 func TestReservedPortsAreDistinctBeforeTheyAreBound(t *testing.T) {
 	seen := map[int]bool{}
 	for range 200 {
-		port, lock, err := reservePort()
+		port, lock, err := reservePort("web v1")
 		if err != nil || seen[port] {
 			t.Fatalf("port %d is a duplicate or unavailable: %v", port, err)
 		}
@@ -31,7 +30,7 @@ func TestReservedPortsAreDistinctBeforeTheyAreBound(t *testing.T) {
 }
 
 func TestLocalHostsGiveALoopbackAddress(t *testing.T) {
-	if ip, err := ownIP(t.Context(), &cliapp.App{Host: "127.0.0.1:1,localhost:2"}); ip != "127.0.0.1" {
+	if ip, guessed, err := ownIP(t.Context(), "127.0.0.1:1,localhost:2"); ip != "127.0.0.1" || guessed {
 		t.Errorf("got %q, %v", ip, err)
 	}
 }

@@ -14,10 +14,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 )
 
 // crashTimeout is as long as dona rollout watch waits for a host.
 const crashTimeout = 30 * time.Second
+
+// missingCommandTimeout is shorter, because a person who mistyped the command may be waiting.
+const missingCommandTimeout = 5 * time.Second
 
 // containerTools publish a port through a process that the command does not start.
 var containerTools = []string{"docker", "podman", "nerdctl"}
@@ -42,17 +46,22 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 			if o.Endpoint.Variant == "" || len(args) < 2 {
 				return cliapp.Usagef("--variant and a command are required; see dona run --help")
 			}
+			target, err := a.HostAddress()
+			if err != nil {
+				return err
+			}
 			host, port, err := net.SplitHostPort(o.Endpoint.Address)
 			if err != nil {
 				host = strings.Trim(o.Endpoint.Address, "[]")
 			}
-			if host == "" {
-				if host, err = ownIP(cmd.Context(), a); err != nil {
+			derived, guessed := host == "", false
+			if derived {
+				if host, guessed, err = ownIP(cmd.Context(), target); err != nil {
 					return err
 				}
 			}
 			if port == "" {
-				picked, lock, err := reservePort()
+				picked, lock, err := reservePort(target + " " + args[0] + " " + o.Endpoint.Variant)
 				if err != nil {
 					return err
 				}
@@ -67,7 +76,14 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 				args[i] = expand(args[i])
 			}
 			o.Endpoint.Address, o.Endpoint.AutoRollout, o.Health.URL = net.JoinHostPort(host, port), true, expand(o.Health.URL)
-			if err := o.complete(args[0], args[1:]); err != nil {
+			if o.Endpoint.Service = args[0]; derived {
+				o.Relocate = o.followAddress(target, guessed)
+			}
+			if err := o.complete(args[0]); err != nil {
+				return err
+			}
+			if err := o.setCommand(args[1:]); err != nil {
+				o.reportMissingCommand(cmd.Context(), a, err)
 				return err
 			}
 			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+port), crashTimeout
@@ -76,7 +92,21 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 	}
 	o.addFlags(cmd.Flags(), "HOST, HOST:PORT or :PORT that clients connect to (default: the address that reaches the hosts, and a free port)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "register a picked port only if the command's own processes listen on it")
+	cmd.Flags().StringVar(&o.doneFile, "done-file", "", "file to create if the variant is retired or rolled back, so that a service manager can disable it")
 	return cmd
+}
+
+// reportMissingCommand tells the hosts, so that a watch of the variant gets a result.
+func (o *options) reportMissingCommand(ctx context.Context, a *cliapp.App, cause error) {
+	ctx, cancel := context.WithTimeout(ctx, missingCommandTimeout)
+	defer cancel()
+	if accepts(ctx, o.Endpoint.Address) {
+		return // the report would replace the endpoint that is there
+	}
+	if w, err := o.dial(ctx, a); err == nil { // cause matters more to the user than this error
+		defer w.Close()
+		register.ReportUnstartable(ctx, register.Config{Client: w.Client, Log: w.Log, Endpoint: o.Endpoint, CrashTimeout: crashTimeout}, cause)
+	}
 }
 
 // run supervises the command until it exits or its variant is no longer required. The command
@@ -94,7 +124,16 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			stop(err)
 		}
 	})()
-	defer background(ctx, func(ctx context.Context) { followVariant(ctx, a, w, o.Endpoint, progress(w.Log, stop)) })()
+	done := func(verdict error) {
+		defer stop(verdict)
+		if o.doneFile == "" {
+			return
+		}
+		if err := os.WriteFile(o.doneFile, nil, 0o600); err != nil {
+			w.Log.Warn("cannot create --done-file", "error", err)
+		}
+	}
+	defer background(ctx, func(ctx context.Context) { followVariant(ctx, a, w, o.Endpoint, progress(w.Log, done)) })()
 
 	err = o.supervise(running, w, func(code int) int {
 		if code == cliapp.ExitOK || code == cliapp.ExitRolledBack { // a service manager would not restart
