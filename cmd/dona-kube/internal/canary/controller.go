@@ -44,7 +44,7 @@ type Controller struct {
 	changed, requested chan struct{}
 
 	mu       sync.Mutex
-	requests map[string]*donav1.SyncVariantsRequest // by workload; replaced, never changed
+	requests map[string]*donav1.SyncVariantsRequest // by workload, or by service for skipNotices; replaced, never changed
 	answers  map[string]answer                      // likewise
 	ready    bool
 }
@@ -116,6 +116,12 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 			plans[i] = decide(w, host, time.Now())
 			if maps.Copy(endpoints, plans[i].endpoints); plans[i].request != nil {
 				requests[w.key()] = plans[i].request
+			}
+			for _, notice := range w.skipNotices(plans[i]) {
+				// Of concurrent updates, always the same one is reported.
+				if other := requests[notice.Service]; other == nil || other.Revision < notice.Revision {
+					requests[notice.Service] = notice
+				}
 			}
 			if plans[i].problem != "" {
 				problems = append(problems, "Deployment "+w.key()+": "+plans[i].problem)

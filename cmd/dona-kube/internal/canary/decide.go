@@ -210,6 +210,22 @@ func (w workload) request(stable replicaSet, canary *replicaSet) *donav1.SyncVar
 	return req
 }
 
+// skipNotices tell the hosts about an update that proceeds without a canary because its service
+// is ambiguous. Otherwise they could roll back the pods that are replacing all others.
+func (w workload) skipNotices(p plan) (notices []*donav1.SyncVariantsRequest) {
+	current := w.replicaSets[0]
+	updating := slices.ContainsFunc(w.replicaSets[1:], func(r replicaSet) bool { return r.size() > 0 || len(r.pods) > 0 })
+	if w.service != "" || current.label != "" || !updating || p.records[current.Name] != recordStable {
+		return nil
+	}
+	for _, w.service = range w.services {
+		notice := w.request(current, nil)
+		notice.Skipped = true
+		notices = append(notices, notice)
+	}
+	return notices
+}
+
 // restore keeps the stable pods at full strength during a canary, which Kubernetes does not.
 // It first empties superseded ReplicaSets, or Kubernetes would remove the new stable pods.
 func (w workload) restore(stable []replicaSet) (scale []resize) {

@@ -59,14 +59,15 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 	for _, d := range items[appsv1.Deployment](n.deployments) {
 		w := workload{Deployment: d, replicaSets: replicaSets[d.UID], unrecorded: records.Name == ""}
 		managed := slices.ContainsFunc(w.replicaSets, func(r replicaSet) bool { return r.gated() || r.record != "" })
-		var names []string
+		// Discovery skips the pods of other Deployments, because they have no variant.
+		published := managed || d.Spec.Template.Labels[c.variantLabel] != "" && ptr.Deref(d.Spec.Replicas, 1) > 0
 		for _, s := range services {
 			if !selects(s, d) {
 				continue
 			}
 			w.problem = cmp.Or(w.problem, leak(s))
-			if name := s.Labels[discovery.ServiceLabel]; c.bindings.Has(n.name, name) && !slices.Contains(names, name) && (managed || ptr.Deref(d.Spec.Replicas, 1) > 0) {
-				names, users[name] = append(names, name), append(users[name], w.key())
+			if name := s.Labels[discovery.ServiceLabel]; c.bindings.Has(n.name, name) && !slices.Contains(w.services, name) && published {
+				w.services, users[name] = append(w.services, name), append(users[name], w.key())
 			}
 		}
 		if !managed || d.DeletionTimestamp != nil {
@@ -76,12 +77,12 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 		switch {
 		case w.replicaSets[0].label != "":
 			w.problem = "its template has the label " + c.variantLabel + "; remove it"
-		case len(names) == 0:
+		case len(w.services) == 0:
 			w.problem = "no Service selects it with the label " + discovery.ServiceLabel + " and a service that is bound to this namespace"
-		case len(names) > 1:
-			w.problem = "it belongs to several services: " + strings.Join(names, ", ")
+		case len(w.services) > 1:
+			w.problem = "it belongs to several services: " + strings.Join(w.services, ", ")
 		default:
-			w.service = names[0]
+			w.service = w.services[0]
 		}
 		all = append(all, w)
 	}

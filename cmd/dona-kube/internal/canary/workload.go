@@ -24,6 +24,7 @@ type workload struct {
 	*appsv1.Deployment
 	replicaSets []replicaSet // at least one; the newest revision comes first
 	service     string       // empty unless it is the only Deployment of exactly one Dodona service
+	services    []string     // all Dodona services that have its pods
 	problem     string       // why a canary would be ineffective
 	unrecorded  bool         // the ConfigMap is missing, so a version without a record may not be new
 }

@@ -21,6 +21,12 @@ import (
 const (
 	gateLine = "readinessGates: [{conditionType: dodona/promoted}]"
 	strategy = "{rollingUpdate: {maxUnavailable: 0}}"
+
+	// secondDeployment takes the labels of its pods, which never run.
+	secondDeployment = `metadata: {name: worker}
+spec:
+  selector: {matchLabels: {role: worker}}
+  template: {metadata: {labels: {role: worker, %s}}, spec: {containers: [{name: worker, image: worker}]}}`
 )
 
 // rows has a test for each namespace. Deployments have four replicas and a surge of 25%.
@@ -123,6 +129,18 @@ var rows = map[string]func(app){
 		a.create("namespaces/leak/services", "{metadata: {name: peers}, spec: {selector: {app: web}, clusterIP: None, publishNotReadyAddresses: true}}")
 		a.deploy()
 		a.expectPlainUpdate("Service peers has publishNotReadyAddresses")
+	},
+	"worker": func(a app) { // discovery skips its pods
+		a.create(a.deployments(), fmt.Sprintf(secondDeployment, "app: web"))
+		a.startCanary()
+	},
+	"ambiguous": func(a app) {
+		a.deploy()
+		a.create(a.deployments(), fmt.Sprintf(secondDeployment, "app: web, dodona/variant: other"))
+		a.awaitAlarm("several Deployments")
+		a.setImage("v2")
+		a.awaitService("a promotion without a canary", func(s *donav1.StatusReply) bool { return strings.Contains(s.Rollout.GetReason(), "without a canary") })
+		a.awaitComplete("v2")
 	},
 	"manual": func(a app) {
 		a.operate("policy set manual --hold-new-variants")
