@@ -28,19 +28,26 @@ type Cluster struct {
 // settings is YAML that is appended to each host's generated configuration.
 func (s *System) StartCluster(settings string, names ...string) *Cluster {
 	s.t.Helper()
-	return s.startCluster(false, settings, names)
+	return s.startCluster(s.StartRedis(), false, settings, names)
 }
 
 // StartRelayedCluster is StartCluster with each host's Store and Peers relays, for tests that
 // cut those connections. Relays run in the test's process, so a busy test makes the store time out.
 func (s *System) StartRelayedCluster(settings string, names ...string) *Cluster {
 	s.t.Helper()
-	return s.startCluster(true, settings, names)
+	return s.startCluster(s.StartRedis(), true, settings, names)
 }
 
-func (s *System) startCluster(relayed bool, settings string, names []string) *Cluster {
+// StartClusterOn is StartCluster on a running server, or for one host with the embedded store
+// if redis is nil.
+func (s *System) StartClusterOn(redis *Redis, settings string, names ...string) *Cluster {
 	s.t.Helper()
-	c := &Cluster{System: s, Redis: s.StartRedis(), Admin: s.Path(names[0], "admin/operator"), relayed: relayed}
+	return s.startCluster(redis, false, settings, names)
+}
+
+func (s *System) startCluster(redis *Redis, relayed bool, settings string, names []string) *Cluster {
+	s.t.Helper()
+	c := &Cluster{System: s, Redis: redis, Admin: s.Path(names[0], "admin/operator"), relayed: relayed}
 	c.Bundle = filepath.Join(c.Admin, "bundle.pem")
 	for _, name := range names {
 		c.Hosts = append(c.Hosts, c.startHost(name, settings))
@@ -52,14 +59,17 @@ func (s *System) startCluster(relayed bool, settings string, names []string) *Cl
 func (c *Cluster) startHost(name, settings string) *Host {
 	c.t.Helper()
 	h := c.newHost(name)
-	store, advertised := c.Redis.Address, h.GRPC
-	if c.relayed {
-		h.Store, h.Peers = c.Relay(store), c.Relay(advertised)
-		store, advertised = h.Store.Address, h.Peers.Address
+	h.Config = c.Path(name, "dona.yaml")
+	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", h.HTTP}
+	if c.Redis != nil {
+		store, advertised := c.Redis.Address, h.GRPC
+		if c.relayed {
+			h.Store, h.Peers = c.Relay(store), c.Relay(advertised)
+			store, advertised = h.Store.Address, h.Peers.Address
+		}
+		h.Flags = []string{"--grpc-advertise", advertised}
+		args = append(args, "--store", "redis://"+store, "--redis-password-file", c.Write(name+".password", RedisPassword))
 	}
-	h.Config, h.Flags = c.Path(name, "dona.yaml"), []string{"--grpc-advertise", advertised}
-	args := []string{"init", c.Path(name), "--grpc-listen", h.GRPC, "--bootstrap-listen", h.Bootstrap, "--http-listen", h.HTTP,
-		"--store", "redis://" + store, "--redis-password-file", c.Write(name+".password", RedisPassword)}
 	if len(c.Hosts) > 0 {
 		args = append(args, "--join", c.Hosts[0].DataDir)
 	}

@@ -22,11 +22,24 @@ type Redis struct {
 // StartRedis starts a server and waits until it responds.
 func (s *System) StartRedis() *Redis {
 	s.t.Helper()
-	r := &Redis{Address: s.Address(), Dir: s.Path("redis")}
+	return s.startRedis("redis")
+}
+
+// StartReplica starts a replica of a server.
+func (s *System) StartReplica(master *Redis) *Redis {
+	s.t.Helper()
+	ip, port, _ := net.SplitHostPort(master.Address)
+	Must(s.t, master.Do(RedisPassword, "CONFIG", "SET", "repl-diskless-sync-delay", "0"))
+	return s.startRedis("replica", "--replicaof", ip, port, "--masterauth", RedisPassword)
+}
+
+func (s *System) startRedis(name string, args ...string) *Redis {
+	s.t.Helper()
+	r := &Redis{Address: s.Address(), Dir: s.Path(name)}
 	Must(s.t, os.Mkdir(r.Dir, 0o700))
 	ip, port, _ := net.SplitHostPort(r.Address)
-	r.Process = s.Start("redis", nil, Tool(s.t, "redis-server"), "--bind", ip, "--port", port, "--dir", r.Dir,
-		"--requirepass", RedisPassword, "--save", "", "--appendonly", "yes", "--appendfsync", "always")
+	r.Process = s.Start(name, nil, Tool(s.t, "redis-server"), append(args, "--bind", ip, "--port", port, "--dir", r.Dir,
+		"--requirepass", RedisPassword, "--save", "", "--appendonly", "yes", "--appendfsync", "always")...)
 	Eventually(s.t, func() error { return r.Do(RedisPassword, "PING") })
 	return r
 }

@@ -76,6 +76,9 @@ func (d *deployment) runningReleases() []instance {
 			return true
 		}
 		exited, _ := d.blog.started[r].Exited()
+		if exited && !d.history.isDown(stoppedBy+r.name) {
+			d.history.outage(stoppedBy + r.name)
+		}
 		return exited
 	})
 }

@@ -95,11 +95,7 @@ var actions = map[string]func(injection) error{
 			return err
 		}
 		time.Sleep(3 * time.Second)
-		return i.loseData(copied, func() error {
-			i.Redis.Kill()
-			file := func(name string) string { return filepath.Join(i.Redis.Dir, name) }
-			return errors.Join(os.RemoveAll(file("appendonlydir")), os.Rename(file("dump.rdb"), file("appendonly.aof")), i.Redis.Start())
-		})
+		return i.loseData(copied, i.restoreRedis)
 	},
 
 	"flood":      injection.flood,
@@ -216,6 +212,13 @@ func (i injection) loseData(since time.Duration, discard func() error) error {
 	i.wait()
 	i.recoverStore()
 	return nil
+}
+
+// restoreRedis restarts Redis with the data of its last SAVE.
+func (d *deployment) restoreRedis() error {
+	d.Redis.Kill()
+	file := func(name string) string { return filepath.Join(d.Redis.Dir, name) }
+	return errors.Join(os.RemoveAll(file("appendonlydir")), os.Rename(file("dump.rdb"), file("appendonly.aof")), d.Redis.Start())
 }
 
 func (d *deployment) restart(p *systest.Process) error {

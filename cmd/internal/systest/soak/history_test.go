@@ -16,9 +16,10 @@ import (
 
 // Subjects of spans that are not processes.
 const (
-	storeData = "store data" // from its loss until the operator has recovered
-	observer  = "observer"   // while starved of CPU
-	faultOn   = "fault on "  // followed by the target of any fault
+	storeData = "store data"      // from its loss until the operator has recovered
+	observer  = "observer"        // while starved of CPU
+	faultOn   = "fault on "       // followed by the target of any fault
+	stoppedBy = "Dodona stopped " // followed by an instance
 )
 
 const forever = time.Duration(1<<63 - 1)
@@ -54,6 +55,7 @@ type history struct {
 	created   time.Time
 	instances []instance
 	exclusive bool
+	callers   map[string][]string // the services that each calls
 
 	mu         sync.Mutex
 	began      time.Duration // the end of the warm-up; reports count from here
@@ -75,7 +77,12 @@ type history struct {
 }
 
 func newHistory(s scenario) *history {
+	calls := map[string][]string{}
+	for _, caller := range callers {
+		calls[caller] = targets(caller)
+	}
 	return &history{
+		callers: calls,
 		created: time.Now(), instances: slices.Concat(instances(s.replicas), upstreams, blogReleases), exclusive: s.exclusive,
 		probes: map[string][]probe{}, outages: map[string][]span{}, restarts: map[string][]time.Duration{},
 		writes: map[string]span{}, rollouts: map[string]*donav1.RolloutStatus{},
@@ -172,11 +179,7 @@ func (h *history) starvedRecently() bool {
 // elapsed returns the time since start, without that in which the observer was starved.
 func (h *history) elapsed(start time.Duration) time.Duration {
 	defer h.lock()()
-	elapsed := h.now() - start
-	for _, s := range h.outages[observer] {
-		elapsed -= max(0, s.end-max(s.start, start))
-	}
-	return elapsed
+	return h.now() - start - h.starvedTime(span{start, h.now()})
 }
 
 func (h *history) acknowledged(flag string, start time.Duration) {
@@ -260,8 +263,8 @@ func (h *history) instance(name string) instance {
 // servedBy checks that a variant has served each caller's last ten requests to a service.
 func (h *history) servedBy(service, variant string) error {
 	defer h.lock()()
-	for _, caller := range callers {
-		if !slices.Contains(targets(caller), service) {
+	for caller, called := range h.callers {
+		if !slices.Contains(called, service) {
 			continue
 		}
 		streak := 0

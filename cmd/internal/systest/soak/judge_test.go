@@ -61,7 +61,8 @@ var exceptions = []struct {
 			}
 		}
 		served := func(other request) bool { return other.status == http.StatusOK }
-		return h.exclusive && r.caller == "gateway" && r.status == http.StatusServiceUnavailable && !h.any(r.caller, span{expired, r.start}, served)
+		return h.exclusive && r.caller == "gateway" && r.status == http.StatusServiceUnavailable &&
+			h.impairedHosts(instance{}, r) > 0 && !h.any(r.caller, span{expired, r.start}, served)
 	}},
 }
 
@@ -93,7 +94,11 @@ func (h *history) judge() verdict {
 			violate(safety, "reached %s in a forbidden region", served.name)
 		case served.variant == "old":
 			violate(safety, "reached %s, which was rolled back", served.name)
-		case r.status == http.StatusOK && served.service == r.service, r.start < h.began:
+		case served.service != r.service && (served.name != "" || r.status == http.StatusOK):
+			violate(safety, "called %s and reached %s", r.service, r.body)
+		case r.status == http.StatusOK, r.start < h.began:
+		case served.variant == "bad" && h.rollbackIgnored(r):
+			violate(safety, "still reached %s long after its rollback", served.name)
 		case h.excuse(r) != "":
 			v.excused[h.excuse(r)]++
 		case served.variant == "bad":
@@ -120,7 +125,13 @@ func (h *history) judge() verdict {
 
 // excuse returns why a failed request is no violation, or "".
 func (h *history) excuse(r request) string {
+	if r.service == siteService {
+		return h.siteExcuse(r)
+	}
 	if !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) }) {
+		if h.onlyStopped(r) {
+			return ""
+		}
 		return "no permitted instance could serve"
 	}
 	for _, e := range exceptions {
@@ -132,6 +143,22 @@ func (h *history) excuse(r request) string {
 		return starvedExcuse
 	}
 	return ""
+}
+
+// onlyStopped reports whether Dodona has stopped a good instance of the service, and no other
+// was even running.
+func (h *history) onlyStopped(r request) (stopped bool) {
+	for _, i := range h.instances {
+		if i.service != r.service || i.variant == "bad" {
+			continue
+		}
+		if h.down(stoppedBy+i.name, r.span) {
+			stopped = true
+		} else if probes := around(h.probes[i.name], r.span); probes == nil || slices.ContainsFunc(probes, func(p probe) bool { return p.ok || p.hung }) {
+			return false
+		}
+	}
+	return stopped
 }
 
 // canServe reports whether an instance was permitted for a request and responded to
@@ -158,19 +185,36 @@ func (h *history) stableServes(s span) bool {
 // learning that an instance serves.
 func (h *history) newsDelayed(i instance, r request) bool {
 	recently := func(target string, d time.Duration) bool { return h.down(faultOn+target, span{r.start - d, r.end}) }
-	between := []string{"redis", r.caller, r.caller + "-agent"}
-	for _, host := range hostNames {
-		between = append(between, host, host+">redis", r.caller+">"+host, i.name+">"+host)
+	switch impaired := h.impairedHosts(i, r); {
+	case recently(i.name, discoveryDeadline), recently("callers>"+i.name, discoveryDeadline), impaired == len(hostNames):
+		return true
+	case impaired > 0: // long enough to move to the other host
+		return r.start < h.servingSince(i, r)+halfOpenTimeout+discoveryDeadline
 	}
-	return recently(i.name, discoveryDeadline) || recently("callers>"+i.name, discoveryDeadline) ||
-		slices.ContainsFunc(between, func(target string) bool { return recently(target, reconnectDeadline) }) ||
-		h.down(observer, span{r.start - discoveryDeadline, r.end})
+	return false
 }
 
-// used reports whether the caller has used an instance since that last failed. A
-// gateway keeps nothing across a restart.
+// impairedHosts counts the hosts through which news of an instance may recently not have
+// reached the caller.
+func (h *history) impairedHosts(i instance, r request) (n int) {
+	recently := func(target string) bool { return h.down(faultOn+target, span{r.start - reconnectDeadline, r.end}) }
+	for _, host := range hostNames {
+		between := []string{"redis", r.caller, r.caller + "-agent", host, host + ">redis", r.caller + ">" + host, i.name + ">" + host}
+		if slices.ContainsFunc(between, recently) || h.down(observer, span{r.start - discoveryDeadline, r.end}) {
+			n++
+		}
+	}
+	return n
+}
+
+// used reports whether the caller has used an instance since that last failed.
 func (h *history) used(i instance, r request) bool {
-	var since time.Duration
+	return h.any(r.caller, span{h.servingSince(i, r), r.start}, func(earlier request) bool { return earlier.body == i.name })
+}
+
+// servingSince returns when an instance last failed before a request. For a gateway, which
+// keeps nothing across a restart, every instance is new then.
+func (h *history) servingSince(i instance, r request) (since time.Duration) {
 	for _, p := range h.probes[i.name] {
 		if !p.ok && p.start > h.began && p.end < r.start {
 			since = p.end
@@ -184,7 +228,22 @@ func (h *history) used(i instance, r request) bool {
 	if r.caller == "gateway" {
 		since = max(since, h.lastRestart(r.caller, r.end))
 	}
-	return h.any(r.caller, span{since, r.start}, func(earlier request) bool { return earlier.body == i.name })
+	return since
+}
+
+// rollbackIgnored reports whether the caller should long have known of shop's rollback.
+func (h *history) rollbackIgnored(r request) bool {
+	since := span{h.rolledBack, r.end}
+	undone := slices.ContainsFunc(h.undone, since.overlaps) || h.down(storeData, since)
+	return r.service == "shop" && h.rolledBack != 0 && r.start > h.rolledBack+canaryDeadline && !undone && h.impairedHosts(instance{}, r) == 0
+}
+
+// starvedTime returns how much of s the observer was starved for.
+func (h *history) starvedTime(s span) (total time.Duration) {
+	for _, starved := range h.outages[observer] {
+		total += max(0, min(s.end, starved.end)-max(s.start, starved.start))
+	}
+	return total
 }
 
 // canaryOverdue reports whether the bad canary still gets a real share of a caller's
@@ -192,8 +251,9 @@ func (h *history) used(i instance, r request) bool {
 func (h *history) canaryOverdue(r request) bool {
 	const window = 5 * time.Second
 	whole := span{r.start - canaryDeadline - window, r.start}
+	whole.start -= 2 * h.starvedTime(whole)
 	restarted := slices.ContainsFunc(h.badStarts, func(at time.Duration) bool { return at > whole.start+window && at < whole.end })
-	if restarted || !h.stableServes(whole) || h.down(r.caller, whole) || h.down(observer, whole) {
+	if restarted || !h.stableServes(whole) || h.down(r.caller, whole) {
 		return false
 	}
 	var early, recent, total int

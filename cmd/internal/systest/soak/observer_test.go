@@ -68,10 +68,14 @@ func timedOut(err error) bool {
 
 // send sends one request through a caller and records the result.
 func (d *deployment) send(caller, service string) {
+	d.record(caller, service, func() (int, string, error) { return fetch(d.addresses[caller], service, "/", 4*upstreamTimeout) })
+}
+
+func (d *deployment) record(caller, service string, send func() (status int, body string, err error)) {
 	r := request{caller: caller, service: service}
 	r.start = d.history.now()
 	var err error
-	r.status, r.body, err = fetch(d.addresses[caller], service, "/", 4*upstreamTimeout)
+	r.status, r.body, err = send()
 	if err != nil {
 		r.body = err.Error()
 	}

@@ -22,12 +22,13 @@ import (
 var programs = map[string]func(args []string) error{"app": serveApp, "sdk": serveSDKClient}
 
 // serveApp responds with its name. The bad variant fails every request but passes
-// its health checks. A file named NAME.CHECK makes the path /CHECK fail or hang.
+// its health checks. A file named NAME.CHECK makes the path /CHECK fail or hang, and
+// NAME.broken makes the variant bad.
 func serveApp(args []string) error {
 	name, variant, address, dir := args[0], args[1], args[2], args[3]
 	return http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/" {
-			if variant == "bad" {
+			if _, err := os.Stat(filepath.Join(dir, name+".broken")); err == nil || variant == "bad" {
 				w.WriteHeader(http.StatusInternalServerError)
 			}
 		} else if mode, err := os.ReadFile(filepath.Join(dir, name+"."+filepath.Base(r.URL.Path))); err == nil {
@@ -71,7 +72,11 @@ func serveSDKClient(args []string) error {
 
 // get returns the status and body of a GET. host overrides the Host header.
 func get(ctx context.Context, client *http.Client, url, host string) (status int, body string, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	return call(ctx, client, http.MethodGet, url, host, nil)
+}
+
+func call(ctx context.Context, client *http.Client, method, url, host string, content io.Reader) (status int, body string, err error) {
+	request, err := http.NewRequestWithContext(ctx, method, url, content)
 	if err != nil {
 		return 0, "", err
 	}

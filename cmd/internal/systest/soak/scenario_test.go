@@ -4,6 +4,7 @@ package soak
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -21,6 +22,10 @@ type scenario struct {
 	badStart  time.Duration
 	goodStart time.Duration
 	faults    []fault
+
+	// Instead of the above, for a site:
+	store      string
+	operations []string
 }
 
 // fault is an action that is applied to its targets for a time.
@@ -44,6 +49,9 @@ func (f fault) String() string {
 }
 
 func (s scenario) String() string {
+	if s.store != "" {
+		return fmt.Sprintf("seed %d: %s [%s]", s.seed, strings.Join(s.operations, "; "), s.store)
+	}
 	var faults []string
 	for _, f := range s.faults {
 		faults = append(faults, fmt.Sprintf("%s at %s for %s", f, f.start, f.duration))
@@ -63,9 +71,13 @@ func (g generator) between(low, high time.Duration) time.Duration {
 	return (low + time.Duration(g.Int64N(int64(high-low)))).Round(100 * time.Millisecond)
 }
 
-// newScenario draws one to three faults, each starting before the previous one ends.
+// newScenario draws one to three faults, each starting before the previous one ends. For every
+// third seed, it draws three operations on a site instead.
 func newScenario(seed uint64) scenario {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	if seed%3 == 0 {
+		return g.siteScenario(seed)
+	}
 	g.replicas = pick(g, 1, 2)
 	s := scenario{seed: seed, replicas: g.replicas, exclusive: g.IntN(4) == 0, gate: pick(g, "threshold", "sequential")}
 	start := 2 * time.Second
@@ -80,6 +92,17 @@ func newScenario(seed uint64) scenario {
 	}
 	s.badStart, s.goodStart = g.between(0, start+time.Second), g.between(0, start+time.Second)
 	s.ttl = pick(g, certificateTTL, certificateTTL, time.Hour)
+	return s
+}
+
+func (g generator) siteScenario(seed uint64) scenario {
+	s := scenario{seed: seed, store: pick(g, embeddedStore, redisStore, replicatedStore)}
+	names := slices.Sorted(maps.Keys(operations))
+	for _, i := range g.Perm(len(names)) {
+		if store := operations[names[i]].store; len(s.operations) < 3 && (store == "" || store == s.store) {
+			s.operations = append(s.operations, names[i])
+		}
+	}
 	return s
 }
 

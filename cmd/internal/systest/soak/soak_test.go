@@ -6,15 +6,20 @@
 package soak
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,7 +27,7 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "first seed; random if 0")
+	firstSeed = flag.String("seed", "0", "first seed, or several with commas; 0 is random, and cover selects seeds that have every kind of action")
 	runs      = flag.Uint64("runs", 0, "number of consecutive seeds")
 	listOnly  = flag.Bool("scenarios", false, "print the scenarios without running them")
 )
@@ -35,16 +40,48 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// coveringSeeds have every action and operation between them.
+var coveringSeeds = []uint64{24, 244, 492, 680, 294, 946, 246, 1031, 2146, 2270, 2432}
+
+func selectedSeeds() (seeds []uint64, err error) {
+	if *firstSeed == "cover" {
+		return coveringSeeds, nil
+	}
+	for text := range strings.SplitSeq(*firstSeed, ",") {
+		first, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		first = cmp.Or(first, 1+rand.Uint64N(1e9))
+		for i := range *runs {
+			seeds = append(seeds, first+i)
+		}
+	}
+	return seeds, nil
+}
+
+func TestCoveringSeeds(t *testing.T) {
+	missing := slices.AppendSeq(slices.Collect(maps.Keys(actions)), maps.Keys(operations))
+	for _, seed := range coveringSeeds {
+		s := newScenario(seed)
+		missing = slices.DeleteFunc(missing, func(name string) bool {
+			return slices.Contains(s.operations, name) || slices.ContainsFunc(s.faults, func(f fault) bool { return f.action == name })
+		})
+	}
+	if len(missing) > 0 {
+		t.Errorf("no covering seed has %q; find one with -scenarios", missing)
+	}
+}
+
 func TestSoak(t *testing.T) {
 	if *runs == 0 {
 		t.Skip("soak test (run make soak)")
 	}
-	if *firstSeed == 0 {
-		*firstSeed = 1 + rand.Uint64N(1e9)
-	}
+	seeds, err := selectedSeeds()
+	systest.Must(t, err)
 	if *listOnly {
-		for i := range *runs {
-			fmt.Println(newScenario(*firstSeed + i))
+		for _, seed := range seeds {
+			fmt.Println(newScenario(seed))
 		}
 		return
 	}
@@ -56,8 +93,11 @@ func TestSoak(t *testing.T) {
 	// The relays of all seeds run in this process. With one thread per CPU, it would
 	// get too small a share of a busy machine and delay every store call.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
-	for i := range *runs {
-		s := newScenario(*firstSeed + i)
+	t.Cleanup(func() {
+		fmt.Printf("in total, judged %d of %d requests; starvation excused %d\n", totals.judged.Load(), totals.requests.Load(), totals.starved.Load())
+	})
+	for _, seed := range seeds {
+		s := newScenario(seed)
 		t.Run(fmt.Sprint(s.seed), func(t *testing.T) {
 			t.Parallel()
 			begin := time.Now()
@@ -65,7 +105,11 @@ func TestSoak(t *testing.T) {
 				result := map[bool]string{false: "ok  ", true: "FAIL"}[t.Failed()]
 				fmt.Printf("%s %3.0fs %s\n", result, time.Since(begin).Seconds(), s)
 			}()
-			run(t, dir, s)
+			if s.store != "" {
+				runSite(t, dir, s)
+			} else {
+				run(t, dir, s)
+			}
 		})
 	}
 }
@@ -95,9 +139,20 @@ func run(t *testing.T, dir string, s scenario) {
 	stopOperator()
 	stopTraffic()
 	stopProbes()
+	d.report()
+}
 
+// totals counts the requests of all seeds.
+var totals struct{ requests, judged, starved atomic.Int64 }
+
+// report judges the history, which must be complete.
+func (d *deployment) report() {
+	t, s := d.t, d.scenario
 	verdict := d.history.judge()
 	fmt.Printf("seed %d: judged %d of %d requests; excused: %v\n", s.seed, verdict.judged, verdict.requests, verdict.excused)
+	totals.requests.Add(int64(verdict.requests))
+	totals.judged.Add(int64(verdict.judged))
+	totals.starved.Add(int64(verdict.excused[starvedExcuse]))
 	if len(verdict.violations) == 0 {
 		t.Log(d.history.timeline())
 		return

@@ -53,7 +53,7 @@ func TestVerdicts(t *testing.T) {
 		"healthy":          {func(*history) {}, ""},
 		"forbidden region": {func(h *history) { h.respond(10*second, 11*second, 200, "shop-us") }, "Safety: proxy reached shop-us"},
 		"rolled back":      {func(h *history) { h.respond(10*second, 11*second, 200, "web-old") }, "Safety: proxy reached web-old"},
-		"wrong service":    {func(h *history) { h.respond(10*second, 11*second, 200, "web-1") }, "Availability"},
+		"wrong service":    {func(h *history) { h.respond(10*second, 11*second, 200, "web-1") }, "Safety: proxy called shop and reached web-1"},
 		"no endpoint":      {func(h *history) { h.respond(10*second, 11*second, 503, "") }, "Availability: proxy returned 503"},
 		"only a forbidden instance serves": {func(h *history) {
 			h.hang(10*second, 11*second, "shop-1", "shop-2")
@@ -117,6 +117,67 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("got violations %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// In these histories something excuses each request on its own, but Dodona is at fault.
+func TestExcusesDoNotHideOutages(t *testing.T) {
+	everyNth := func(h *history, n int) {
+		for i := 0; i < len(h.requests); i += n {
+			h.requests[i].status, h.requests[i].body = 500, "shop-bad"
+		}
+	}
+	failAll := func(h *history, caller, service string) {
+		for i := range h.requests {
+			h.requests[i].caller, h.requests[i].service = caller, service
+		}
+		h.respond(0, time.Minute, 503, "")
+	}
+	exit := func(h *history, releases ...instance) {
+		for _, r := range releases {
+			for i := range h.probes[r.name] {
+				h.probes[r.name][i].ok = false
+			}
+			h.outages[stoppedBy+r.name] = []span{{0, forever}}
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(h *history)
+		want   string
+	}{
+		"another service responds while no instance is up": {func(h *history) {
+			h.hang(0, time.Minute, "shop-1", "shop-2")
+			h.respond(0, time.Minute, 200, "web-1")
+		}, "Safety: proxy called shop and reached web-1"},
+		"the old release exits while one link has a fault": {func(h *history) {
+			failAll(h, "proxy", "blog")
+			exit(h, firstRelease)
+			h.outages[faultOn+"proxy>host-a"] = []span{{0, time.Minute}}
+		}, "Availability: proxy returned 503 for blog"},
+		"every release exits": {func(h *history) {
+			failAll(h, "proxy", "blog")
+			exit(h, blogReleases...)
+		}, "Availability: proxy returned 503 for blog"},
+		"a rolled-back canary keeps a sixth": {func(h *history) {
+			h.rolledBack = second
+			everyNth(h, 6)
+		}, "Safety: proxy still reached shop-bad"},
+		"a bad canary keeps half while one second in twenty is starved": {func(h *history) {
+			everyNth(h, 2)
+			for at := time.Duration(0); at < time.Minute; at += 20 * second {
+				h.starved(span{at, at + second})
+			}
+		}, "Availability: proxy still used the failing canary"},
+		"an exclusive gateway fails without a fault": {func(h *history) {
+			h.exclusive = true
+			failAll(h, "gateway", "egress")
+		}, "Availability: gateway returned 503"},
+	} {
+		h := healthyHistory()
+		c.change(h)
+		if got := strings.Join(h.judge().summary(), "; "); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got violations %q, want %q", name, got, c.want)
+		}
 	}
 }
 
